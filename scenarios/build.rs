@@ -5,6 +5,9 @@ use std::error::Error;
 use std::path::Path;
 use std::{env, fs};
 
+// Only its features are wanted: see `Cargo.toml`.
+use syn as _;
+
 fn main() -> Result<(), Box<dyn Error>> {
     // A link, which `cargo package` follows.
     println!("cargo::rerun-if-changed=seeds");

@@ -16,7 +16,7 @@ use crate::script::Script;
 /// Each sector is different, except for a run of zeros.
 fn noise(seed: u64, len: usize) -> Vec<u8> {
     let mut bytes = vec![seed as u8 | 1; len];
-    for (number, part) in (seed << 16..).zip(bytes.chunks_exact_mut(200)) {
+    for (number, part) in (seed << 16..).zip(bytes.as_chunks_mut::<200>().0) {
         part[..8].copy_from_slice(&number.to_le_bytes());
     }
     bytes[len / 2..len / 2 + len / 8].fill(0);

@@ -3,13 +3,14 @@
 //! requires that the acknowledged keys are there, and that the database takes one more.
 
 use std::error::Error;
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use afterimage_disk::explore::{Acks, Explore, Level, Outcome};
 use afterimage_disk::fs::{File, FileExt, Fs, SyncMode};
-use redb::{Database, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition};
+use redb::{
+    BackendError, Database, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition,
+};
 
 const FILE: &str = "db";
 const TABLE: TableDefinition<u64, &[u8]> = TableDefinition::new("table");
@@ -31,27 +32,27 @@ enum Syncs {
 }
 
 impl StorageBackend for Backend {
-    fn len(&self) -> io::Result<u64> {
-        self.file.len()
+    fn len(&self) -> Result<u64, BackendError> {
+        Ok(self.file.len()?)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.file.read_exact_at(out, offset)
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        Ok(self.file.read_exact_at(out, offset)?)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.file.set_len(len)
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
+        Ok(self.file.set_len(len)?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         match self.syncs {
-            Syncs::Done => self.file.sync(SyncMode::Data),
+            Syncs::Done => Ok(self.file.sync(SyncMode::Data)?),
             Syncs::Skipped => Ok(()),
         }
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.file.write_all_at(data, offset)
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.file.write_all_at(data, offset)?)
     }
 }
 

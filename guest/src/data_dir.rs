@@ -8,7 +8,6 @@ mod store_watch;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::fs::{self, File, Metadata, Permissions};
 use std::io;
 use std::ops::{ControlFlow, Range};
@@ -262,7 +261,7 @@ impl DataDir {
 fn simulated_pages(disk: &SimFs, file: u64) -> Pages {
     const SECTOR: usize = 512;
     let mut pages = Pages::new();
-    let ControlFlow::<Infallible>::Continue(()) = disk.extents(file, SECTOR, |offset, bytes| {
+    let ControlFlow::<!>::Continue(()) = disk.extents(file, SECTOR, |offset, bytes| {
         let within = offset as usize % PAGE;
         let page = pages
             .entry(offset - within as u64)

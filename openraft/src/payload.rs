@@ -20,7 +20,7 @@ use crate::error::{invalid_data, invalid_input};
 const VERSION: u8 = 1;
 
 pub(crate) fn encode<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
-    postcard::to_extend(value, vec![VERSION])
+    postcard::to_vec(&(VERSION, value))
         .map_err(|e| invalid_input(format!("can't be serialised: {e}")))
 }
 
@@ -36,7 +36,7 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8], what: &str) -> io::Resul
     match postcard::take_from_bytes(rest) {
         Ok((value, [])) => Ok(value),
         Ok((_, more)) => Err(invalid_data(format!("{what}: {} bytes more", more.len()))),
-        Err(e) => Err(invalid_data(format!("{what}: {e}"))),
+        Err(e) => Err(invalid_data(format!("{what}: can't be decoded: {e:?}"))),
     }
 }
 

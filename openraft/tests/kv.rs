@@ -5,10 +5,7 @@ use std::process::Command;
 
 #[test]
 fn nothing_acknowledged_is_lost_when_the_leader_is_killed() {
-    // This test is `.../deps/kv-1234`, and the example is `.../examples/openraft-kv`.
-    let test = std::env::current_exe().unwrap();
-    let target = test.parent().and_then(|deps| deps.parent()).unwrap();
-    let output = Command::new(target.join("examples/openraft-kv"))
+    let output = Command::new(afterimage_prerequisites::built("examples/openraft-kv").unwrap())
         .args(["--writes", "900"])
         .output()
         .unwrap();

@@ -61,7 +61,7 @@ async fn check_new_cluster(mut new: Cluster, old: &Cluster, commands: usize) {
     let old_id = old.until(OTHER, |_| true).await.cluster_id.unwrap();
     let traces = [
         old_id.to_le_bytes().into(),
-        postcard::to_allocvec(&old_id).unwrap(),
+        postcard::to_vec(&old_id).unwrap(),
         old.address(OTHER).into_bytes(),
     ];
     new.stop(ID).await;

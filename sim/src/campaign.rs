@@ -8,7 +8,6 @@ mod report_file;
 pub(crate) mod scenario;
 pub(crate) mod seeds;
 
-use std::convert::Infallible;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::thread;
@@ -253,7 +252,7 @@ impl Campaign {
             search.as_ref().as_slice(),
             seeds,
             self.time,
-            |number| Ok::<_, Infallible>(self.source(protocol, search.as_ref(), number)),
+            |number| Ok::<_, !>(self.source(protocol, search.as_ref(), number)),
             |plan, run| Ok(runner.spot_check(plan, run)),
             |run| {
                 campaigned.count(&run.report);
@@ -421,7 +420,7 @@ impl Campaign {
             &[search],
             Some(before),
             None,
-            |number| Ok::<_, Infallible>(self.source(protocol, Some(search), number)),
+            |number| Ok::<_, !>(self.source(protocol, Some(search), number)),
             |_, _| Ok(None),
             |_| Ok(ControlFlow::Continue(())),
         );

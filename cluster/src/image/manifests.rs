@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read};
 
+use base16ct::HexDisplay;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use sha2::{Digest, Sha256};
@@ -91,7 +92,7 @@ struct SavedImage {
 }
 
 pub fn digest_of(hash: Sha256) -> String {
-    format!("sha256:{:x}", hash.finalize())
+    format!("sha256:{:x}", HexDisplay(&hash.finalize()))
 }
 
 /// The digits of a valid digest. They are safe as the name of a file.

@@ -1,7 +1,6 @@
 //! Takes the place of the module `run` where `afterimage-guest` has no machines.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -16,7 +15,7 @@ use crate::model::{ImageOptions, RunSettings};
 pub struct Machines {
     pub hashes: BTreeMap<String, String>,
     pub warnings: Vec<String>,
-    never: Infallible,
+    never: !,
 }
 
 impl Machines {

@@ -149,7 +149,7 @@ impl Lost {
         let end = bytes.iter().position(|&b| b == b'\n').ok_or("no path")?;
         let path = str::from_utf8(&bytes[..end])?.into();
         let mut pages = Vec::new();
-        for record in bytes[end + 1..].chunks_exact(8 + 2 * PAGE) {
+        for record in bytes[end + 1..].as_chunks::<{ 8 + 2 * PAGE }>().0 {
             pages.push(Page {
                 offset: u64::from_le_bytes(record[..8].try_into()?) as usize,
                 on_disk: record[8..8 + PAGE].to_vec(),

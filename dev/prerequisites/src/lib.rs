@@ -78,6 +78,15 @@ pub fn stacks() -> Result<(), String> {
         .map_err(|error| format!("/proc/PID/syscall of a child: {error}"))
 }
 
+/// A program that Cargo has built beside the tests, such as `examples/kv`. Cargo documents that it
+/// puts its output directory into a test's library path, but not where it keeps the test itself.
+pub fn built(name: &str) -> Result<PathBuf, String> {
+    let libraries = std::env::var_os("LD_LIBRARY_PATH").unwrap_or_default();
+    let mut candidates = std::env::split_paths(&libraries).map(|dir| dir.join(name));
+    let found = candidates.find(|path| path.is_file());
+    found.ok_or_else(|| format!("{name} is not built: run `cargo test` for the whole workspace"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

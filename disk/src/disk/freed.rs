@@ -103,8 +103,8 @@ impl Freed {
 
 fn noise(draw: u64) -> Arc<SectorData> {
     let mut bytes = [0; SECTOR];
-    for (n, word) in (0..).zip(bytes.chunks_exact_mut(8)) {
-        word.copy_from_slice(&mix(draw, n).to_le_bytes());
+    for (n, word) in (0..).zip(bytes.as_chunks_mut::<8>().0) {
+        *word = mix(draw, n).to_le_bytes();
     }
     SectorData::new(bytes)
 }

@@ -6,12 +6,13 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::ThreadId;
+use std::time::SystemTime;
 
 use afterimage_fs::{self as fs, SyncMode};
 
 use super::disk::State;
 use super::locks::LockKind;
-use super::{Disk, Metadata, OpenOptions, Permissions, TryLockError};
+use super::{Disk, FileTimes, Metadata, OpenOptions, Permissions, TryLockError};
 use crate::recording::FileId;
 
 /// The error number if the file was not opened for this operation.
@@ -119,6 +120,16 @@ impl File {
     /// Accepted, but ignored.
     pub fn set_permissions(&self, _: Permissions) -> io::Result<()> {
         Ok(())
+    }
+
+    /// Accepted, but ignored.
+    pub fn set_times(&self, _: FileTimes) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Accepted, but ignored.
+    pub fn set_modified(&self, time: SystemTime) -> io::Result<()> {
+        self.set_times(FileTimes::new().set_modified(time))
     }
 }
 

@@ -32,7 +32,8 @@
 //!
 //! - Permissions are accepted and not kept, because they change nothing about what a crash
 //!   leaves. All files have 0o644, all directories 0o755.
-//! - There are no times ([`Metadata::modified`] is `Unsupported`) and no symbolic links.
+//! - Times are accepted and not kept either: [`Metadata::modified`] is `Unsupported`.
+//! - There are no symbolic links.
 //! - The disk is empty at first, and relative paths begin at its root. Names are UTF-8.
 //! - Errors have a [`kind`](std::io::Error::kind), but seldom a
 //!   [`raw_os_error`](std::io::Error::raw_os_error).
@@ -68,7 +69,7 @@ pub use disk::{Disk, current, on};
 pub use file::File;
 pub use metadata::{FileType, Metadata};
 pub use options::OpenOptions;
-pub use std::fs::{Permissions, TryLockError};
+pub use std::fs::{FileTimes, Permissions, TryLockError};
 
 /// All bytes of a file.
 #[track_caller]
@@ -215,4 +216,16 @@ pub fn read_link(path: impl AsRef<Path>) -> io::Result<PathBuf> {
 #[track_caller]
 pub fn set_permissions(path: impl AsRef<Path>, _: Permissions) -> io::Result<()> {
     metadata(path).map(drop)
+}
+
+/// Accepted for every path that exists, but ignored.
+#[track_caller]
+pub fn set_times(path: impl AsRef<Path>, _: FileTimes) -> io::Result<()> {
+    metadata(path).map(drop)
+}
+
+/// Like [`set_times`]: there are no symbolic links.
+#[track_caller]
+pub fn set_times_nofollow(path: impl AsRef<Path>, times: FileTimes) -> io::Result<()> {
+    set_times(path, times)
 }

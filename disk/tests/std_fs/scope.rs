@@ -106,6 +106,21 @@ fn a_lock_waits_for_another_thread_and_not_for_its_own() {
 }
 
 #[test]
+fn times_can_be_set_on_what_exists() {
+    on_new_disk(|| {
+        let times = fs::FileTimes::new().set_modified(std::time::UNIX_EPOCH);
+        let file = File::create("a").unwrap();
+        file.set_times(times).unwrap();
+        file.set_modified(std::time::UNIX_EPOCH).unwrap();
+        for set_times in [fs::set_times as fn(_, _) -> _, fs::set_times_nofollow] {
+            set_times("a", times).unwrap();
+            let missing = set_times("b", times).unwrap_err();
+            assert_eq!(missing.kind(), ErrorKind::NotFound);
+        }
+    });
+}
+
+#[test]
 fn what_a_simulated_disk_cannot_do_is_unsupported() {
     on_new_disk(|| {
         fs::write("a", "").unwrap();

@@ -102,7 +102,7 @@ fn record(key: u8, value: u8) -> [u8; RECORD] {
 /// Applies the records to `values`, up to the first damaged one. Returns the bytes consumed.
 fn replay(records: &[u8], values: &mut BTreeMap<u8, u8>) -> usize {
     let mut consumed = 0;
-    for found in records.chunks_exact(RECORD) {
+    for found in records.as_chunks::<RECORD>().0 {
         let (key, value) = (found[0], found[1]);
         if *found != record(key, value) {
             break;

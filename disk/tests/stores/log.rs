@@ -58,8 +58,8 @@ impl Log {
             bytes => bytes?,
         };
         let is_whole =
-            |found: &&[u8]| variant == Variant::NoChecksum || **found == record(found[4]);
-        let records = bytes.chunks_exact(RECORD).take_while(is_whole);
+            |found: &&[u8; RECORD]| variant == Variant::NoChecksum || **found == record(found[4]);
+        let records = bytes.as_chunks::<RECORD>().0.iter().take_while(is_whole);
         let keys: Vec<u8> = records.map(|record| record[RECORD - 1]).collect();
         let whole = &bytes[..keys.len() * RECORD];
         let is_torn = whole.len() < bytes.len();

@@ -110,7 +110,7 @@ fn running_out_of_descriptors_only_delays_appends() {
     let fails = failures_left.clone();
     let fs = hooked(Arc::new(OsFs), move |call| {
         let decrement = |n: u64| n.checked_sub(1);
-        let take_failure = || fails.fetch_update(Ordering::SeqCst, Ordering::SeqCst, decrement);
+        let take_failure = || fails.try_update(Ordering::SeqCst, Ordering::SeqCst, decrement);
         if call.op == Op::Create && take_failure().is_ok() {
             Err(io::Error::from_raw_os_error(EMFILE))
         } else {

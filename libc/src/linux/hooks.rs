@@ -1,8 +1,9 @@
 //! libc's file functions. The linker prefers these definitions, also for shared libraries.
 //!
 //! Each has the safety contract of its namesake, and passes its arguments on unchanged or in the
-//! places that the system call has for them. That is why the `unsafe` blocks here are sound. On
-//! both architectures, a variadic argument arrives where a fixed one would.
+//! places that the system call has for them. That is why the `unsafe` blocks here are sound. A
+//! variadic function reads the most arguments that it can have. On both architectures they arrive in
+//! registers, so one that the caller has left out is an arbitrary number, which nothing then uses.
 //!
 //! A function that takes only descriptors needs no hook, since `trap` gets its system call. The
 //! frequent ones have one because a trap is slow, and those that write because of real files.
@@ -29,9 +30,15 @@ type Any = *mut c_void;
 const CWD: c_int = AT_FDCWD;
 const NOFOLLOW: c_int = AT_SYMLINK_NOFOLLOW;
 
-/// Calls libc's own function.
+/// Calls libc's own function. Its variadic arguments follow a `;`.
 macro_rules! real {
-    ($name:ident($($arg:ident: $type:ty),*) -> $result:ty) => {{
+    ($name:ident($($arg:ident: $type:ty),*) -> $result:ty) => {
+        real!(@find $name, unsafe extern "C" fn($($type),*) -> $result)($($arg),*)
+    };
+    ($name:ident($($arg:ident: $type:ty),*; $($extra:ident),*) -> $result:ty) => {
+        real!(@find $name, unsafe extern "C" fn($($type),*, ...) -> $result)($($arg),*, $($extra),*)
+    };
+    (@find $name:ident, $signature:ty) => {{
         static ADDRESS: AtomicPtr<c_void> = AtomicPtr::new(null_mut());
         let mut address = ADDRESS.load(Relaxed);
         if address.is_null() {
@@ -39,12 +46,12 @@ macro_rules! real {
             assert!(!address.is_null(), "afterimage-libc needs glibc 2.33 or later");
             ADDRESS.store(address, Relaxed);
         }
-        transmute::<Any, unsafe extern "C" fn($($type),*) -> $result>(address)($($arg),*)
+        transmute::<Any, $signature>(address)
     }};
 }
 
 /// `names(arguments) -> result = the system call that it amounts to`. After `=>`: what becomes of
-/// a simulated call's result, which is -1 with errno set if it failed.
+/// a simulated call's result, which is -1 with errno set if it failed. A variadic argument follows a `;`.
 macro_rules! hooks {
     ($($($name:ident)|+ : $args:tt -> $result:ty = $number:ident $lowered:tt $(=> $then:expr)?;)*) => {
         $(hooks!(@each [$($name)+] $args $result, $number $lowered [$($then)?]);)*
@@ -66,12 +73,26 @@ macro_rules! hooks {
             }
         }
     };
+    (@one $name:ident ($($arg:ident: $type:ty),*; $extra:ident: $extra_type:ty) $result:ty,
+        $number:ident ($($lowered:expr),*) []) => {
+        #[unsafe(no_mangle)]
+        unsafe extern "C" fn $name($($arg: $type),*, mut rest: ...) -> $result {
+            unsafe {
+                let $extra: $extra_type = rest.next_arg();
+                let call = Call::new(stringify!($name), $number, &[$($lowered as usize),*]);
+                match route(&call) {
+                    Some(result) => with_errno(result) as $result,
+                    None => real!($name($($arg: $type),*; $extra) -> $result),
+                }
+            }
+        }
+    };
 }
 
 hooks! {
-    open | open64: (path: Text, flags: c_int, mode: mode_t) -> c_int = SYS_openat(CWD, path, flags);
+    open | open64: (path: Text, flags: c_int; mode: mode_t) -> c_int = SYS_openat(CWD, path, flags);
     __open_2 | __open64_2: (path: Text, flags: c_int) -> c_int = SYS_openat(CWD, path, flags);
-    openat | openat64: (dir: c_int, path: Text, flags: c_int, mode: mode_t) -> c_int
+    openat | openat64: (dir: c_int, path: Text, flags: c_int; mode: mode_t) -> c_int
         = SYS_openat(dir, path, flags);
     __openat_2 | __openat64_2: (dir: c_int, path: Text, flags: c_int) -> c_int
         = SYS_openat(dir, path, flags);
@@ -138,7 +159,7 @@ hooks! {
 
     close: (fd: c_int) -> c_int = SYS_close(fd);
     read: (fd: c_int, to: Any, len: usize) -> isize = SYS_read(fd, to, len);
-    write: (fd: c_int, from: Any, len: usize) -> isize = SYS_write(fd, from, len);
+    write: (fd: c_int, from: *const c_void, len: usize) -> isize = SYS_write(fd, from, len);
     writev: (fd: c_int, from: Any, count: c_int) -> isize = SYS_writev(fd, from, count);
     pread | pread64: (fd: c_int, to: Any, len: usize, at: i64) -> isize = SYS_pread64(fd, to, len, at);
     pwrite | pwrite64: (fd: c_int, from: Any, len: usize, at: i64) -> isize
@@ -156,13 +177,13 @@ hooks! {
     splice: (from: c_int, a: Any, to: c_int, b: Any, len: usize, flags: c_uint) -> isize
         = SYS_splice(from, a, to);
     sendfile | sendfile64: (to: c_int, from: c_int, at: Any, len: usize) -> isize = SENDFILE(to, from);
-    ioctl: (fd: c_int, request: c_ulong, arg: usize) -> c_int = SYS_ioctl(fd, request);
+    ioctl: (fd: c_int, request: c_ulong; arg: usize) -> c_int = SYS_ioctl(fd, request);
     lseek | lseek64: (fd: c_int, by: i64, whence: c_int) -> i64 = SYS_lseek(fd, by, whence);
     fsync: (fd: c_int) -> c_int = SYS_fsync(fd);
     fdatasync: (fd: c_int) -> c_int = SYS_fdatasync(fd);
     ftruncate | ftruncate64: (fd: c_int, len: i64) -> c_int = SYS_ftruncate(fd, len);
     fstat | fstat64: (fd: c_int, out: Any) -> c_int = SYS_fstat(fd, out);
-    fcntl | fcntl64: (fd: c_int, command: c_int, arg: usize) -> c_int = SYS_fcntl(fd, command, arg);
+    fcntl | fcntl64: (fd: c_int, command: c_int; arg: usize) -> c_int = SYS_fcntl(fd, command, arg);
     mmap | mmap64: (at: Any, len: usize, access: c_int, flags: c_int, fd: c_int, offset: i64) -> Any
         = SYS_mmap(at, len, access, flags, fd, offset);
     msync: (at: Any, len: usize, flags: c_int) -> c_int = SYS_msync(at, len, flags);
@@ -307,14 +328,15 @@ unsafe extern "C" fn realpath(path: Text, out: *mut c_char) -> *mut c_char {
 }
 
 #[unsafe(no_mangle)]
-unsafe extern "C" fn mremap(at: Any, old: usize, new: usize, flags: c_int, to: Any) -> Any {
+unsafe extern "C" fn mremap(at: Any, old: usize, new: usize, flags: c_int, mut rest: ...) -> Any {
     unsafe {
+        let to: Any = rest.next_arg();
         if (old == 0 || flags & MREMAP_DONTUNMAP != 0)
             && let Some(result) = route(&Call::new("mremap", DUPLICATES_MAP, &[at as usize, 1]))
         {
             return with_errno(result) as Any;
         }
-        real!(mremap(at: Any, old: usize, new: usize, flags: c_int, to: Any) -> Any)
+        real!(mremap(at: Any, old: usize, new: usize, flags: c_int; to) -> Any)
     }
 }
 
@@ -381,16 +403,9 @@ polls! {
 
 /// redb takes its locks this way. std's futexes pass through here too.
 #[unsafe(no_mangle)]
-unsafe extern "C" fn syscall(
-    number: c_long,
-    a: usize,
-    b: usize,
-    c: usize,
-    d: usize,
-    e: usize,
-    f: usize,
-) -> c_long {
-    let args = [a, b, c, d, e, f];
+unsafe extern "C" fn syscall(number: c_long, mut rest: ...) -> c_long {
+    // SAFETY: glibc's own `syscall` reads all six too, the last one from its caller's stack.
+    let args: [usize; 6] = std::array::from_fn(|_| unsafe { rest.next_arg() });
     match unsafe { Call::of_system(number, args) }.and_then(|call| route(&call)) {
         Some(result) => with_errno(result) as c_long,
         None => unsafe { real_syscall(number, args) },
@@ -398,10 +413,7 @@ unsafe extern "C" fn syscall(
 }
 
 pub(super) unsafe fn real_syscall(number: c_long, [a, b, c, d, e, f]: [usize; 6]) -> c_long {
-    type Arg = usize;
-    unsafe {
-        real!(syscall(number: c_long, a: Arg, b: Arg, c: Arg, d: Arg, e: Arg, f: Arg) -> c_long)
-    }
+    unsafe { real!(syscall(number: c_long; a, b, c, d, e, f) -> c_long) }
 }
 
 /// A copy of a node's options for a new thread, if its stack is too small for our hooks and handlers.

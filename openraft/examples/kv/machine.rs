@@ -51,7 +51,7 @@ impl Machine<Types> for Kv {
     }
 
     fn snapshot(&self) -> Box<dyn SnapshotSource> {
-        let bytes = postcard::to_stdvec(&*self.lock()).expect("a map of strings");
+        let bytes = postcard::to_vec(&*self.lock()).expect("a map of strings");
         Box::new(std::io::Cursor::new(bytes))
     }
 

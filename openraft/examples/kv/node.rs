@@ -142,7 +142,9 @@ impl Node {
         arriving: &mut Arriving,
     ) -> Result<Reply, Box<dyn Error + Send + Sync>> {
         Ok(match request {
-            Request::Append(rpc) => Reply::Append(self.raft.append_entries(rpc).await?),
+            Request::Append(rpc) => {
+                Reply::Append(self.raft.append_entries(rpc).await?.map_err(Into::into))
+            }
             Request::Vote(rpc) => Reply::Vote(self.raft.vote(rpc).await?),
             Request::PreVote(rpc) => Reply::Vote(self.raft.pre_vote(rpc).await?),
             Request::Snapshot(meta) => {

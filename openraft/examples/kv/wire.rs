@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use openraft::alias::{SnapshotMetaOf, VoteOf};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, StreamAppendResult, VoteRequest, VoteResponse,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -40,7 +40,7 @@ pub enum Request {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(bound = "")]
 pub enum Reply {
-    Append(AppendEntriesResponse<Types>),
+    Append(StreamAppendResult<Types>),
     Vote(VoteResponse<Types>),
     Install(SnapshotResponse<Types>),
     Done,

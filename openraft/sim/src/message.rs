@@ -7,7 +7,7 @@ use afterimage_openraft::{LogId, position};
 use afterimage_sim::member::{Claim, Index, NodeId, Term, Wire};
 use openraft::alias::{SnapshotMetaOf, VoteOf};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
@@ -26,7 +26,7 @@ pub enum Message {
 #[derive(Debug, Clone)]
 pub enum Response {
     /// With the term and the last index of the request, which `claim` needs.
-    Append(AppendEntriesResponse<Types>, Term, Index),
+    Append(AppendResult<Types>, Term, Index),
     Vote(VoteResponse<Types>),
     Snapshot(SnapshotResponse<Types>),
     TransferLeader(TransferLeaderResponse<Types>),
@@ -88,7 +88,10 @@ impl Wire for Message {
             Message::Vote(_, rpc) => write!(f, "{rpc}"),
             Message::Snapshot(_, vote, meta, data) => write!(f, "vote={vote} {meta} {data:?}"),
             Message::TransferLeader(_, rpc) => write!(f, "{rpc}"),
-            Message::Answer(_, Response::Append(answer, ..)) => write!(f, "{answer}"),
+            Message::Answer(_, Response::Append(Ok(upto), ..)) => {
+                write!(f, "up to {}", end(upto.as_ref()))
+            }
+            Message::Answer(_, Response::Append(Err(refusal), ..)) => write!(f, "{refusal}"),
             Message::Answer(_, Response::Vote(answer)) => write!(f, "{answer}"),
             Message::Answer(_, Response::Snapshot(answer)) => write!(f, "{answer}"),
             Message::Answer(_, Response::TransferLeader(answer)) => write!(f, "{answer:?}"),
@@ -106,12 +109,9 @@ impl Wire for Message {
             Message::Vote(_, rpc) => Claim::Votes(term(&rpc.vote), from),
             Message::Snapshot(_, vote, ..) => Claim::Leads(term(vote), None),
             Message::Answer(_, Response::Append(answer, term, request_end)) => match answer {
-                AppendEntriesResponse::Success => Claim::Accepts(*term, *request_end),
-                AppendEntriesResponse::PartialSuccess(upto) => {
-                    Claim::Accepts(*term, end(upto.as_ref()))
-                }
-                AppendEntriesResponse::Conflict => Claim::Answers(*term),
-                AppendEntriesResponse::HigherVote(_) => Claim::Nothing,
+                Ok(upto) => Claim::Accepts(*term, end(upto.as_ref()).min(*request_end)),
+                Err(AppendError::Conflict { .. }) => Claim::Answers(*term),
+                Err(AppendError::HigherVote(_)) => Claim::Nothing,
             },
             Message::Answer(_, Response::Vote(answer)) if answer.vote_granted => {
                 Claim::Votes(term(&answer.vote), to)

@@ -13,7 +13,7 @@ use openraft::entry::RaftEntry;
 use openraft::errors::{Fatal, ForwardToLeader, RPCError, ReplicationClosed, StreamingError};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
@@ -40,7 +40,7 @@ impl RaftNetworkV2<Types> for Silent {
         &mut self,
         _: AppendEntriesRequest<Types>,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         unreachable!()
     }
 
@@ -84,7 +84,8 @@ async fn install_after_appending(last: u64) -> Result<(), Fatal<Types>> {
         ..Config::default()
     });
     let (log, machine) = (open_log(&fs, dir.path()), open_machine(&fs, dir.path()));
-    let follower = Raft::new(2, config.unwrap(), Silent, log.unwrap(), machine.unwrap()).await?;
+    let follower = Raft::new(2, config.unwrap(), Silent, log.unwrap(), machine.unwrap());
+    let follower = follower.await.unwrap();
     let vote = VoteOf::<Types>::new_committed(1, 1);
     let append = follower.append_entries(AppendEntriesRequest {
         vote,
@@ -92,7 +93,7 @@ async fn install_after_appending(last: u64) -> Result<(), Fatal<Types>> {
         entries: log_up_to(last),
         leader_commit: None,
     });
-    assert!(append.await.unwrap().is_success());
+    assert_eq!(append.await.unwrap(), Ok(Some(log_id(1, last))));
     follower.install_full_snapshot(vote, snapshot).await?;
     Ok(())
 }
@@ -161,7 +162,7 @@ impl RaftNetworkV2<Types> for Link {
         &mut self,
         request: AppendEntriesRequest<Types>,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         Ok(self.target.append_entries(request).await.unwrap())
     }
 

@@ -51,9 +51,10 @@ pub(crate) fn moments<'a>(
     let mut event_of_op = Vec::new();
     let (mut played, mut acknowledged) = (0, 0);
     Ok(wanted.into_iter().map(move |at| {
-        for event in std::mem::replace(&mut played, at)..at {
+        let from = std::mem::replace(&mut played, at);
+        for (event, recorded) in (from..).zip(&recording.events[from..at]) {
             player.play_event(event)?;
-            acknowledged += usize::from(recording.events[event].op.is_print());
+            acknowledged += usize::from(recorded.op.is_print());
             let ops = disk.take_ops().into_iter();
             event_of_op.extend(ops.filter(|op| op.kind.mutates()).map(|_| event));
         }

@@ -14,10 +14,11 @@ use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 use fuser::{
-    BsdFileFlags, CopyFileRangeFlags, Errno, FileAttr, FileHandle, FileType, Filesystem,
-    Generation, INodeNo, InitFlags, IoctlFlags, KernelConfig, LockOwner, OpenFlags, RenameFlags,
-    ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyIoctl,
-    ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, TimeOrNow, WriteFlags,
+    CopyFileRangeFlags, Errno, FallocateFlags, FileAttr, FileHandle, FileType, Filesystem,
+    Generation, INodeNo, InitFlags, IoctlFlags, KernelConfig, LockOwner, Mode, OpenFlags,
+    RenameFlags, ReplyAttr, ReplyCopyFileRange, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty,
+    ReplyEntry, ReplyIoctl, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request,
+    SecurityContext, SetAttr, TimeOrNow, Whence, WriteFlags, XattrFlags,
 };
 
 use super::inode::Inode;
@@ -37,13 +38,13 @@ impl Requests {
         &self,
         request: &Request,
         (parent, name): (INodeNo, &OsStr),
-        (new, mode): (New, u32),
+        (new, mode): (New, Mode),
         owner: fuser::Owner,
         reply: ReplyEntry,
     ) {
         let name = name.to_owned();
         self.shared.change(request, move |trees| {
-            let created = trees.create(parent, &name, new, mode, owner_of(owner));
+            let created = trees.create(parent, &name, new, mode.bits().into(), owner_of(owner));
             reply_entry(reply, created);
         });
     }
@@ -100,8 +101,7 @@ fn time(time: Option<TimeOrNow>) -> Option<SystemTime> {
 
 impl Filesystem for Requests {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        // The last flag lets `ioctl` reach directories. The others are for speed. `FUSE_ASYNC_DIO`
-        // is not among them: with it, the kernel ignores `O_DSYNC` for asynchronous direct writes.
+        // The last flag lets `ioctl` reach directories. The others are for speed.
         let wanted = InitFlags::FUSE_PARALLEL_DIROPS
             | InitFlags::FUSE_CACHE_SYMLINKS
             | InitFlags::FUSE_NO_OPENDIR_SUPPORT
@@ -112,6 +112,8 @@ impl Filesystem for Requests {
         config
             .add_capabilities(offered)
             .map_err(|_| io::ErrorKind::Unsupported)?;
+        // With this default of fuser, the kernel ignores `O_DSYNC` for asynchronous direct writes.
+        config.remove_capabilities(InitFlags::FUSE_ASYNC_DIO);
         // The kernel must not hold back any write-back request: `order.rs` takes an empty queue to
         // mean that all were served. This call fails only for 0.
         let _ = config.set_max_background(u16::MAX);
@@ -141,36 +143,25 @@ impl Filesystem for Requests {
         &self,
         request: &Request,
         ino: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        len: Option<u64>,
-        accessed: Option<TimeOrNow>,
-        modified: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        changes: SetAttr,
         _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
         _: bool,
         reply: ReplyAttr,
     ) {
         let is_chosen = |time| matches!(time, Some(TimeOrNow::SpecificTime(_)));
-        let are_times_chosen = is_chosen(accessed) || is_chosen(modified);
-        let (accessed, modified) = (time(accessed), time(modified));
+        let are_times_chosen = is_chosen(changes.atime) || is_chosen(changes.mtime);
         let change = NewAttributes {
-            mode,
-            uid,
-            gid,
-            accessed,
-            modified,
+            mode: changes.mode.map(|mode| mode.bits().into()),
+            uid: changes.uid,
+            gid: changes.gid,
+            accessed: time(changes.atime),
+            modified: time(changes.mtime),
             are_times_chosen,
-            len,
+            len: changes.size,
         };
         // Many changes of the owner change nothing, as in each transaction of SQLite. So the costly
         // lookup of the caller (its process and stack) is skipped for them, and for times.
-        let leaves_event = mode.is_some() || len.is_some();
+        let leaves_event = changes.mode.is_some() || changes.size.is_some();
         let caller = self.shared.caller_if(leaves_event, request);
         self.shared
             .change_with(request, caller, &[], move |trees, _| {
@@ -196,16 +187,18 @@ impl Filesystem for Requests {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
+        kind: FileType,
+        mode: Mode,
+        _: Mode,
         _: u32,
         owner: fuser::Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        let new = match rustix::fs::FileType::from_raw_mode(mode) {
-            rustix::fs::FileType::RegularFile => New::File,
-            rustix::fs::FileType::Fifo => New::Fifo,
-            rustix::fs::FileType::Socket => New::Socket,
+        let new = match kind {
+            FileType::RegularFile => New::File,
+            FileType::NamedPipe => New::Fifo,
+            FileType::Socket => New::Socket,
             _ => {
                 let answer = || reply.error(Errno::EPERM);
                 return self.refuse(request, parent, Note::Device.to_string(), answer);
@@ -219,9 +212,10 @@ impl Filesystem for Requests {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
+        mode: Mode,
+        _: Mode,
         owner: fuser::Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         self.create_node(request, (parent, name), (New::Dir, mode), owner, reply);
@@ -234,6 +228,7 @@ impl Filesystem for Requests {
         name: &OsStr,
         target: &Path,
         owner: fuser::Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let Some(target) = target.to_str() else {
@@ -241,7 +236,13 @@ impl Filesystem for Requests {
             return self.refuse(request, parent, note, || reply.error(Errno::EILSEQ));
         };
         let new = New::Symlink(target.to_owned());
-        self.create_node(request, (parent, name), (new, 0o777), owner, reply);
+        self.create_node(
+            request,
+            (parent, name),
+            (new, Mode::from_bits_retain(0o777)),
+            owner,
+            reply,
+        );
     }
 
     fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
@@ -323,19 +324,24 @@ impl Filesystem for Requests {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
-        flags: i32,
+        mode: Mode,
+        _: Mode,
+        flags: OpenFlags,
         _: bool,
         owner: fuser::Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
-        let answer = self
-            .shared
-            .answer_created(request, parent, OpenFlags(flags), reply);
+        let answer = self.shared.answer_created(request, parent, flags, reply);
         let name = name.to_owned();
         self.shared.change(request, move |trees| {
-            let created = trees.create(parent, &name, New::File, mode, owner_of(owner));
+            let created = trees.create(
+                parent,
+                &name,
+                New::File,
+                mode.bits().into(),
+                owner_of(owner),
+            );
             answer(created.inspect(|file| trees.opened(Inode::of(file.ino))));
         });
     }
@@ -344,18 +350,17 @@ impl Filesystem for Requests {
         &self,
         request: &Request,
         parent: INodeNo,
-        mode: u32,
-        _: u32,
-        flags: i32,
+        mode: Mode,
+        _: Mode,
+        flags: OpenFlags,
         _: bool,
         owner: fuser::Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
-        let answer = self
-            .shared
-            .answer_created(request, parent, OpenFlags(flags), reply);
+        let answer = self.shared.answer_created(request, parent, flags, reply);
         self.shared.change(request, move |trees| {
-            let created = trees.create_unnamed(parent, mode, owner_of(owner));
+            let created = trees.create_unnamed(parent, mode.bits().into(), owner_of(owner));
             answer(created.inspect(|file| trees.opened(Inode::of(file.ino))));
         });
     }
@@ -482,11 +487,11 @@ impl Filesystem for Requests {
         _: FileHandle,
         offset: u64,
         len: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
         self.shared.change(request, move |trees| {
-            reply_empty(reply, trees.allocate(ino, offset, len, mode as u32));
+            reply_empty(reply, trees.allocate(ino, offset, len, mode.bits() as u32));
         });
     }
 
@@ -495,17 +500,17 @@ impl Filesystem for Requests {
         request: &Request,
         ino: INodeNo,
         _: FileHandle,
-        offset: i64,
-        whence: i32,
+        offset: u64,
+        whence: Whence,
         reply: ReplyLseek,
     ) {
         match self
             .shared
             .trees()
             .at(ino)
-            .and_then(|(tree, node)| tree.seek(node, offset as u64, whence))
+            .and_then(|(tree, node)| tree.seek(node, offset, whence))
         {
-            Ok(found) => reply.offset(found as i64),
+            Ok(found) => reply.offset(found),
             Err(error) => reply.error(error),
         }
         self.shared.done(request);
@@ -522,7 +527,7 @@ impl Filesystem for Requests {
         to_offset: u64,
         len: u64,
         _: CopyFileRangeFlags,
-        reply: ReplyWrite,
+        reply: ReplyCopyFileRange,
     ) {
         let write = Write {
             ino: to,
@@ -539,8 +544,9 @@ impl Filesystem for Requests {
         ino: INodeNo,
         name: &OsStr,
         _: &[u8],
-        _: i32,
+        _: XattrFlags,
         _: u32,
+        _: bool,
         reply: ReplyEmpty,
     ) {
         let note = format!("{} {}", Note::ExtendedAttribute, name.to_string_lossy());

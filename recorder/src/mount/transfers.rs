@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use fuser::{FileHandle, INodeNo, ReplyData, ReplyWrite, Request};
+use fuser::{FileHandle, INodeNo, ReplyCopyFileRange, ReplyData, ReplyWrite, Request};
 
 use super::inode::Inode;
 use super::pieces::Piece;
@@ -156,15 +156,18 @@ impl Shared {
         (from, offset): (INodeNo, u64),
         write: Write,
         len: u64,
-        reply: ReplyWrite,
+        reply: ReplyCopyFileRange,
     ) {
-        // The reply's byte count has only 32 bits. After a short copy, the caller asks again.
+        // Older kernels take a byte count of only 32 bits. After a short copy, the caller asks again.
         let len = len.min(1 << 30);
         self.change(request, move |trees| {
             let nodes = trees.both(from, write.ino);
             let copied = nodes
                 .and_then(|(tree, from, to)| tree.copy((from, offset), (to, write.offset), len));
-            answer(reply, copied.and_then(|len| write.sync(trees, len)));
+            match copied.and_then(|len| write.sync(trees, len)) {
+                Ok(len) => reply.copied(len),
+                Err(error) => reply.error(error),
+            }
         });
     }
 }

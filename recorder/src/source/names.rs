@@ -243,7 +243,7 @@ fn sections<'a>(parsed: &impl Object<'a>, file: &fs::File) -> DwarfSections<Vec<
         {
             data = found;
         }
-        Ok::<_, std::convert::Infallible>(data)
+        Ok::<_, !>(data)
     };
     let Ok(sections) = DwarfSections::load(load);
     sections

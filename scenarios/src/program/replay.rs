@@ -49,7 +49,7 @@ pub fn replay(
         Error::io("create", &acks)(error)
     })?;
     let lines = recording.printed_bytes().into_iter().take(state.promised);
-    let printed = lines.flat_map(|line| line.into_iter().chain([b'\n']));
+    let printed = lines.flat_map(|line| line.into_iter().chain(*b"\n"));
     let printed: Vec<u8> = printed.collect();
     acks_file
         .write_all(&printed)

@@ -19,6 +19,6 @@ pub enum Command<'a> {
 
 impl Command<'_> {
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_allocvec(self).expect("strings can be encoded")
+        postcard::to_vec(self).expect("strings can be encoded")
     }
 }

@@ -34,7 +34,7 @@ impl State for Kv {
     /// The request is a key, and the answer an `Option<String>`.
     fn query(&self, key: &[u8]) -> Vec<u8> {
         let value = str::from_utf8(key).ok().and_then(|key| self.map.get(key));
-        postcard::to_allocvec(&value).expect("strings can be encoded")
+        postcard::to_vec(&value).expect("strings can be encoded")
     }
 
     /// Version 0.1.0 of this example wrote its own snapshots.

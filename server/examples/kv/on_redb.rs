@@ -97,9 +97,7 @@ impl DiskMachine for KvOnRedb {
         attempt(|| {
             let values = self.database.begin_read()?.open_table(VALUES)?;
             let stored = str::from_utf8(key).map_or(Ok(None), |key| values.get(key))?;
-            Ok(postcard::to_allocvec(
-                &stored.as_ref().map(|it| it.value()),
-            )?)
+            Ok(postcard::to_vec(&stored.as_ref().map(|it| it.value()))?)
         })
     }
 
@@ -116,7 +114,7 @@ impl DiskMachine for KvOnRedb {
                 .database
                 .begin_read()?
                 .open_table(VALUES)?
-                .range::<&str>(..)?)
+                .range_owned(..)?)
         })?;
         Ok(Box::new(Frozen {
             rows,
@@ -141,7 +139,7 @@ impl DiskMachine for KvOnRedb {
             let mut rest = &self.arriving[..];
             loop {
                 match postcard::take_from_bytes(rest) {
-                    Err(postcard::Error::DeserializeUnexpectedEnd) => {
+                    Err(postcard::DeserializerError::Decode(postcard::DecodeError::Pop(_))) => {
                         return Ok(self.arriving.len() - rest.len());
                     }
                     taken => {
@@ -166,7 +164,7 @@ impl DiskMachine for KvOnRedb {
 
 /// It holds a read transaction, which later writes do not change.
 struct Frozen {
-    rows: redb::Range<'static, &'static str, &'static str>,
+    rows: redb::OwnedRange<&'static str, &'static str>,
     unread: VecDeque<u8>,
 }
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use afterimage_server::engine::fs::{File, FileExt, Fs, Lock, SyncMode};
-use redb::{Database, StorageBackend};
+use redb::{BackendError, Database, StorageBackend};
 
 pub fn open(fs: Arc<dyn Fs>, dir: &Path) -> io::Result<Database> {
     let (path, new) = (dir.join("kv.redb"), dir.join("kv.new"));
@@ -45,19 +45,19 @@ struct Backend {
 }
 
 impl StorageBackend for Backend {
-    fn len(&self) -> io::Result<u64> {
-        self.file.len()
+    fn len(&self) -> Result<u64, BackendError> {
+        Ok(self.file.len()?)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.file.read_exact_at(out, offset)
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        Ok(self.file.read_exact_at(out, offset)?)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.file.set_len(len)
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
+        Ok(self.file.set_len(len)?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         // After a failed sync the page cache may show pages that the disk will never get, and the
         // next process would build on them. Without the file, the server builds a new one.
         self.file
@@ -68,9 +68,10 @@ impl StorageBackend for Backend {
                     io::Error::other(format!("{error}; remove {}: {also}", self.path.display()))
                 }
             })
+            .map_err(BackendError::Io)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.file.write_all_at(data, offset)
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.file.write_all_at(data, offset)?)
     }
 }

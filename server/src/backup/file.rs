@@ -36,8 +36,8 @@ pub struct Header {
 impl Header {
     /// Also returns the checksum for the data.
     pub fn encode(&self) -> (Vec<u8>, Hasher) {
-        let bytes = postcard::to_extend(&(VERSION, self), MAGIC.to_vec());
-        let mut bytes = bytes.expect("the time is not before 1970");
+        let mut bytes = MAGIC.to_vec();
+        postcard::to_extend(&(VERSION, self), &mut bytes).expect("the time is not before 1970");
         bytes.resize(HEADER_BYTES - CRC_BYTES, 0);
         let crc = crc32fast::hash(&bytes);
         bytes.extend(crc.to_le_bytes());

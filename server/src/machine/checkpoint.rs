@@ -27,7 +27,7 @@ fn encode(cluster_id: Option<u64>, at: &Checkpoint, head: &Head) -> Vec<u8> {
         Bytes::new(&head),
         at.term_nonce,
     );
-    let mut bytes = postcard::to_allocvec(&parts).expect("numbers and bytes can be encoded");
+    let mut bytes = postcard::to_vec(&parts).expect("numbers and bytes can be encoded");
     bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
     bytes
 }

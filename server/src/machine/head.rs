@@ -23,10 +23,10 @@ pub struct Head {
 impl Head {
     pub fn encode(&self) -> Vec<u8> {
         let (version, body) = match &self.upgraded {
-            None => (Vec::new(), postcard::to_allocvec(&self.added)),
+            None => (Vec::new(), postcard::to_vec(&self.added)),
             Some(upgraded) => (
                 [&VERSIONED[..], &[2]].concat(),
-                postcard::to_allocvec(&(&self.added, upgraded)),
+                postcard::to_vec(&(&self.added, upgraded)),
             ),
         };
         let body = body.expect("maps of numbers and strings can be encoded");

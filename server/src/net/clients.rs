@@ -1,7 +1,6 @@
 //! Serves the calls of one client: each after the answer to the one before, or many at once.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::future::pending;
 use std::io;
 use std::pin::pin;
@@ -47,7 +46,7 @@ pub async fn serve(
     mut framed: Framed<Stream>,
     mut slot: Slot,
     access: Access,
-) -> Result<Infallible, WireError> {
+) -> Result<!, WireError> {
     framed.allow(wire::CALL_BYTES_MAX);
     let (mut share, mut backup) = (None, Outgoing::default());
     loop {
@@ -112,7 +111,7 @@ pub async fn serve_shared(
     slots: &Slots,
     mut framed: Framed<Stream>,
     access: Access,
-) -> Result<Infallible, WireError> {
+) -> Result<!, WireError> {
     framed.allow(wire::CALL_BYTES_MAX);
     let (reader, mut writer) = framed.split();
     // A call holds its permits until its answer is sent. One call needs none of the common ones,

@@ -1,8 +1,6 @@
 //! The calls for which a server asks another: those of a client behind a load balancer, and the
 //! linearizable reads of a follower. A call is forwarded at most once, so it never goes in circles.
 
-use std::convert::Infallible;
-
 use afterimage_engine::__private::LaterRule;
 
 use super::handshake::{Access, Purpose};
@@ -53,7 +51,7 @@ pub async fn route(
             return tokio::select! {
                 biased;
                 held = shared.call(call, Some(Remote { buffers, deadline })) => held,
-                never = report_slow_queries(shared, working) => match never {},
+                never = report_slow_queries(shared, working) => never,
             };
         }
     };
@@ -63,9 +61,9 @@ pub async fn route(
     })
 }
 
-async fn report_slow_queries(shared: &Shared, working: Option<&Working>) -> Infallible {
+async fn report_slow_queries(shared: &Shared, working: Option<&Working>) -> ! {
     let Some(working) = working.filter(|_| LaterRule::SlowQueriesRunOnce.is_kept()) else {
-        return std::future::pending().await;
+        std::future::pending::<!>().await
     };
     loop {
         rt::sleep(shared.config.tick()).await;

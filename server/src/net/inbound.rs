@@ -1,6 +1,5 @@
 //! Serves one connection that a client or a peer has opened. Whatever goes wrong ends only it.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -32,11 +31,7 @@ pub async fn serve(shared: Arc<Shared>, slots: Arc<Slots>, stream: TcpStream, fr
     debug!(node, %from, "a connection ended: {reason}");
 }
 
-async fn converse(
-    shared: &Shared,
-    slots: &Slots,
-    stream: TcpStream,
-) -> Result<Infallible, WireError> {
+async fn converse(shared: &Shared, slots: &Slots, stream: TcpStream) -> Result<!, WireError> {
     let limit = HANDSHAKE_TIMEOUTS * shared.config.election_timeout;
     let accept = handshake::accept(shared, stream, |party| slots.admit(party));
     let (framed, slot, access) = tokio::select! {
@@ -64,8 +59,8 @@ async fn converse(
 
 async fn until(
     replaced: Replaced,
-    serve: impl Future<Output = Result<Infallible, WireError>>,
-) -> Result<Infallible, WireError> {
+    serve: impl Future<Output = Result<!, WireError>>,
+) -> Result<!, WireError> {
     tokio::select! {
         biased;
         _ = replaced => Err(WireError::Closed),
@@ -77,7 +72,7 @@ async fn serve_peer(
     shared: &Shared,
     mut framed: Framed<Stream>,
     peer: NodeId,
-) -> Result<Infallible, WireError> {
+) -> Result<!, WireError> {
     framed.allow(wire::FRAME_BYTES_MAX);
     let (mut reader, mut writer) = framed.split();
     // The core holds a clone of `refuse` with each message, and sends why it is invalid.

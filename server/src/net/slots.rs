@@ -1,7 +1,6 @@
 //! The limits on the connections that others open.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 
 use afterimage_engine::__private::LaterRule;
@@ -18,12 +17,12 @@ const SHARED_CALLS_MAX: usize = 4096;
 pub const TOO_MANY_CLIENTS: &str = "too many clients";
 
 /// Ends when the connection must make room for another.
-pub type Replaced = oneshot::Receiver<Infallible>;
+pub type Replaced = oneshot::Receiver<!>;
 
 /// Connections that wait for the other side. A further one replaces the oldest, so that those which
 /// never speak can't lock anybody out.
 #[derive(Default)]
-struct Pool(Mutex<Vec<oneshot::Sender<Infallible>>>);
+struct Pool(Mutex<Vec<oneshot::Sender<!>>>);
 
 impl Pool {
     fn enter(&self, max: usize) -> Replaced {
@@ -72,7 +71,7 @@ pub struct Slots {
     guest_calls: Semaphore,
     /// The calls of all shared connections, beyond the first of each.
     pub shared_calls: Semaphore,
-    peers: Mutex<BTreeMap<NodeId, oneshot::Sender<Infallible>>>,
+    peers: Mutex<BTreeMap<NodeId, oneshot::Sender<!>>>,
 }
 
 impl Slots {

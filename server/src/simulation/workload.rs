@@ -1,6 +1,5 @@
 //! The ordinary clients of a run.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -76,7 +75,7 @@ async fn call(world: &World, mut client: Client, name: String, pause_ms_max: u64
 }
 
 /// Uses a server's own handle, which no partition separates from it.
-pub async fn call_locally(world: &World, id: NodeId, server: &Server) -> Infallible {
+pub async fn call_locally(world: &World, id: NodeId, server: &Server) -> ! {
     while !world.is_calm() {
         let begun = history::begin(world, &format!("server {id}"), any_kind());
         let body = &*begun.body;

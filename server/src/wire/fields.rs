@@ -102,7 +102,7 @@ impl Fields {
         if let Ok(bytes) = postcard::to_slice(value, &mut [0; SMALL_BYTES]) {
             return self.with_bytes(field, bytes);
         }
-        let bytes = postcard::to_allocvec(value).expect("every field can be encoded");
+        let bytes = postcard::to_vec(value).expect("every field can be encoded");
         self.with_bytes(field, &bytes)
     }
 
@@ -120,10 +120,10 @@ impl Fields {
         self.0.drain(at..end);
         let len = self.0.len();
         self.0.reserve(USUAL_BYTES.saturating_sub(len));
-        let out = postcard::to_extend(&(number, Bytes::new(bytes)), self.0);
-        let mut out = out.expect("a number and bytes can be encoded");
-        out[at..].rotate_left(len - at);
-        Fields(out)
+        postcard::to_extend(&(number, Bytes::new(bytes)), &mut self.0)
+            .expect("a number and bytes can be encoded");
+        self.0[at..].rotate_left(len - at);
+        self
     }
 
     fn find(&self, field: Field) -> Option<&[u8]> {

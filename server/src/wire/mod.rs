@@ -56,9 +56,16 @@ pub enum WireError {
     Incompatible(String),
 }
 
-impl From<postcard::Error> for WireError {
-    fn from(error: postcard::Error) -> Self {
-        WireError::Garbage(error.to_string())
+type DecodeError = postcard::DeserializerError<postcard::UnexpectedEnd, !>;
+
+impl From<DecodeError> for WireError {
+    fn from(error: DecodeError) -> Self {
+        WireError::Garbage(match error {
+            // postcard's own words for these are "Pop" and "SerdeCustomError(...)".
+            DecodeError::Decode(postcard::DecodeError::Pop(_)) => "it ends too early".to_owned(),
+            DecodeError::Custom(_) => "it has an unknown kind or value".to_owned(),
+            other => other.to_string(),
+        })
     }
 }
 
@@ -137,8 +144,8 @@ impl<S> Framed<S> {
     pub fn push_with(&mut self, value: &impl Serialize, fields: &Fields) {
         let start = self.output.len();
         self.output.extend([0; 4]);
-        let output = postcard::to_extend(value, std::mem::take(&mut self.output));
-        self.output = output.expect("every value of the wire format can be encoded");
+        postcard::to_extend(value, &mut self.output)
+            .expect("every value of the wire format can be encoded");
         if self.version > Version::V1 {
             self.output = fields.encode(std::mem::take(&mut self.output));
         }

@@ -69,7 +69,7 @@ impl Cluster {
     pub async fn start(&mut self, ids: &[NodeId]) {
         for id in ids {
             let path = self.dir.path().join(format!("{id}.settings"));
-            std::fs::write(&path, postcard::to_allocvec(&self.settings[id]).unwrap()).unwrap();
+            std::fs::write(&path, postcard::to_vec(&self.settings[id]).unwrap()).unwrap();
             let process = Command::new(std::env::current_exe().unwrap())
                 .args(["--exact", ANY_TEST, "--nocapture"])
                 .env(SETTINGS, path)

@@ -23,11 +23,7 @@ use tokio::net::TcpSocket;
 const PATIENCE: Duration = Duration::from_secs(120);
 
 fn example(name: &str) -> PathBuf {
-    // This program is `PROFILE/deps/NAME-HASH`.
-    let test = std::env::current_exe().unwrap();
-    let path = test.ancestors().nth(2).unwrap().join("examples").join(name);
-    assert!(path.exists(), "build the examples: no {}", path.display());
-    path
+    afterimage_prerequisites::built(&format!("examples/{name}")).unwrap()
 }
 
 async fn patiently<T>(what: &str, future: impl Future<Output = T>) -> T {

@@ -1,6 +1,5 @@
 //! Runs the seeds of a campaign, and compares a run with its repetition.
 
-use std::convert::Infallible;
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
@@ -130,7 +129,7 @@ impl Runner {
             let mut options = self.options();
             options.trace = trace;
             let again = repeating.run_with(plan, options);
-            Ok::<_, Infallible>((fingerprint(&again), again.trace.unwrap_or_default()))
+            Ok::<_, !>((fingerprint(&again), again.trace.unwrap_or_default()))
         });
         difference
     }

@@ -122,7 +122,7 @@ async fn generate(
     config: &ClientConfig,
     tally: &Rc<RefCell<Tally>>,
     settings: &Settings,
-) -> Result<std::convert::Infallible> {
+) -> Result<!> {
     let interval = Duration::from_millis(settings.slow_ms).div_f64(multiple);
     let cancel_after = match callers {
         Callers::Cancelling => Duration::from_millis(settings.patience_ms),

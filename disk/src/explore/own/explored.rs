@@ -173,11 +173,12 @@ impl fmt::Display for Failure {
     }
 }
 
-/// Cargo puts a test into `PROFILE/deps`.
+/// The flag that selects this test's profile. Cargo has no variable for the profile, but documents
+/// that a test's library path has the output directory, which is named after it and holds `examples`.
 fn profile_flag() -> Option<String> {
-    let program = std::env::current_exe().ok()?;
-    let deps = program.parent().filter(|it| it.ends_with("deps"))?;
-    match deps.parent()?.file_name()?.to_str()? {
+    let libraries = std::env::var_os("LD_LIBRARY_PATH")?;
+    let output = std::env::split_paths(&libraries).find(|dir| dir.join("examples").is_dir())?;
+    match output.file_name()?.to_str()? {
         "debug" => None,
         "release" => Some("--release ".to_owned()),
         name => (name

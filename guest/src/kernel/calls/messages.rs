@@ -60,8 +60,8 @@ impl Kernel<'_> {
             let body = rest.get(HEADER_BYTES..len).ok_or(Errno::INVAL)?;
             match bytemuck::pod_read_unaligned::<[c_int; 2]>(&header[8..]) {
                 [SOL_SOCKET, SCM_RIGHTS] => {
-                    let numbers = body.chunks_exact(size_of::<c_int>());
-                    descriptors.extend(numbers.map(bytemuck::pod_read_unaligned::<c_int>));
+                    let (numbers, _) = body.as_chunks();
+                    descriptors.extend(numbers.iter().copied().map(c_int::from_ne_bytes));
                 }
                 // A reply names the address at which its request has arrived, and the route has that one.
                 // The network clears the type of service.

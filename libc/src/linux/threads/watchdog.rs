@@ -204,7 +204,7 @@ fn follow(is_step: bool, is_in_store: bool, registers: &mut mcontext_t) {
 fn begin() -> Option<(bool, Phase)> {
     let may_nap = || {
         let has_peers = baton::inside(|| baton::table().scheduler.alive().count() > 1);
-        has_peers && (NAPS_LEFT.fetch_update(SeqCst, SeqCst, |it| it.checked_sub(1))).is_ok()
+        has_peers && (NAPS_LEFT.try_update(SeqCst, SeqCst, |it| it.checked_sub(1))).is_ok()
     };
     let records = |wanted| Phase::Records { len: 0, wanted };
     let waiter = match WANTED.load(SeqCst) {

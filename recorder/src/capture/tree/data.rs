@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use fuser::Errno;
+use fuser::{Errno, Whence};
 use rustix::fs::FallocateFlags;
 
 use super::{Intent, Result, Tree};
@@ -150,15 +150,14 @@ impl Tree {
     }
 
     /// Finds data or a hole from `offset` on (`lseek`).
-    pub fn seek(&self, ino: u64, offset: u64, whence: i32) -> Result<u64> {
+    pub fn seek(&self, ino: u64, offset: u64, whence: Whence) -> Result<u64> {
         let content = self.content(ino)?;
         if offset >= content.len() {
             return Err(Errno::ENXIO);
         }
         match whence {
-            libc::SEEK_DATA => content.next_data(offset).ok_or(Errno::ENXIO),
-            libc::SEEK_HOLE => Ok(content.next_hole(offset)),
-            _ => Err(Errno::EINVAL),
+            Whence::Data => content.next_data(offset).ok_or(Errno::ENXIO),
+            Whence::Hole => Ok(content.next_hole(offset)),
         }
     }
 

@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::process::Command;
 
-use afterimage_prerequisites::require;
+use afterimage_prerequisites::{built, require};
 use afterimage_server::{Client, Error, Freshness};
 use serde_json::json;
 use tokio::sync::watch;
 
-use super::{History, command, example, propose};
+use super::{History, command, propose};
 
 const KEY: &str = "register";
 
@@ -37,8 +37,7 @@ pub async fn call(process: u64, mut client: Client, history: watch::Sender<Histo
 
 /// The checker is a program, so that installing an example does not build the simulator.
 pub fn check(calls: &[String], dir: &Path) {
-    let checker = example("kv").with_file_name("../afterimage");
-    require!(checker.metadata().map_err(|_| "`cargo sim` is not built"));
+    let checker = require!(built("afterimage"));
     let path = dir.join("history.json");
     std::fs::write(&path, calls.join("\n")).unwrap();
     let output = Command::new(checker)

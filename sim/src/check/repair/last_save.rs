@@ -48,8 +48,7 @@ impl LastSave {
     }
 
     pub fn is_made(&mut self, promised: Position) {
-        self.promised =
-            Some(promised).filter(|_| !self.is_hindered && self.refusals < REFUSALS_MAX);
+        self.promised = (!self.is_hindered && self.refusals < REFUSALS_MAX).then_some(promised);
     }
 
     /// The promised entry, if an open with this end of the log and this doubt has forgotten it.

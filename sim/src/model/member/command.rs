@@ -83,7 +83,7 @@ impl fmt::Debug for Command {
                     None => write!(f, "{:?}", request.body),
                 }
             }
-            _ => write!(f, "{:?}", &self.0),
+            _ => write!(f, "{:?}", self.0),
         }
     }
 }
