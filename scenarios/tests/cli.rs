@@ -345,7 +345,7 @@ fn a_closed_pipe_changes_no_status() {
 #[test]
 fn ctrl_c_ends_with_the_report_of_what_ran() {
     let shell = Shell::new();
-    // A campaign without an end, stopped as soon as it says that it is under way.
+    // A campaign without an end, stopped as soon as it says that a seed is done.
     let mut child = shell
         .command("run --time 1h --jobs 1 --twice --json report.json")
         .stdout(Stdio::null())
@@ -354,8 +354,13 @@ fn ctrl_c_ends_with_the_report_of_what_ran() {
         .expect("it starts");
     let mut lines = std::io::BufReader::new(child.stderr.take().expect("piped"));
     let mut line = String::new();
-    std::io::BufRead::read_line(&mut lines, &mut line).expect("a line of progress");
-    assert!(line.contains("seeds"), "{line}");
+    // On a busy machine, reminders that it still runs may come first.
+    while line.is_empty() || line.contains("still running") {
+        line.clear();
+        let len = std::io::BufRead::read_line(&mut lines, &mut line).expect("text");
+        assert_ne!(len, 0, "it ended by itself");
+    }
+    assert!(line.contains(" seed"), "{line}");
     let killed = Command::new("sh")
         .args(["-c", &format!("kill -INT {}", child.id())])
         .status()

@@ -2,6 +2,9 @@
 //! where it is missing, the test says so and is skipped. With `CI=true` it fails instead, so that
 //! a green CI run has run every test.
 
+#[cfg(target_os = "linux")]
+pub mod children;
+
 use std::ffi::OsStr;
 use std::fmt::Display;
 use std::io::Write;

@@ -57,7 +57,7 @@ pub fn run(options: &Options) -> Fallible {
     println!("three nodes, with their data in {}", dir.display());
     let mut cluster = Cluster::start(dir)?;
     let result = demonstrate(&mut cluster, options.writes);
-    cluster.kill_all();
+    drop(cluster);
     if options.dir.is_none() && result.is_ok() {
         std::fs::remove_dir_all(dir)?;
     }
@@ -128,6 +128,12 @@ struct Cluster {
     addresses: Vec<String>,
     children: BTreeMap<u64, Child>,
     runtime: Runtime,
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        self.kill_all();
+    }
 }
 
 impl Cluster {

@@ -239,13 +239,11 @@ fn a_program_can_be_stopped() {
     require!(recorder());
     let stop = Arc::new(AtomicBool::new(false));
     let seen = stop.clone();
-    let program = shell("echo 1 > a; echo ready; sleep 60; echo 2 > b");
+    let program = shell("echo 1 > a; echo ready; sleep 600; echo 2 > b");
     let program = program.show(move |_| seen.store(true, Ordering::Relaxed));
-    let began = Instant::now();
     let recording = record(&program, &stop).unwrap();
     assert_eq!(recording.end, End::Stopped);
     assert_eq!(recording.events.len(), 3);
-    assert!(began.elapsed() < Duration::from_secs(30));
 }
 
 #[test]

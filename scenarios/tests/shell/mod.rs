@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
+use afterimage_prerequisites::children;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -39,7 +40,7 @@ impl Shell {
 
     /// The program with the arguments in `line`, as `cargo sim` starts it.
     pub fn command(&self, line: &str) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_afterimage"));
+        let mut command = children::command(env!("CARGO_BIN_EXE_afterimage"));
         command
             .args(line.split_whitespace())
             .env("CARGO", "cargo") // so the commands that it prints begin with `cargo sim`
@@ -56,7 +57,7 @@ impl Shell {
     pub fn script(&self, script: &str) -> Output {
         let dir = Path::new(env!("CARGO_BIN_EXE_afterimage")).with_file_name("");
         let path = format!("{}:{}", dir.display(), std::env::var("PATH").unwrap());
-        let mut command = Command::new("sh");
+        let mut command = children::command("sh");
         command
             .args(["-ec", script])
             .env("PATH", path)

@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use afterimage_prerequisites::children;
 use afterimage_recorder::Program;
 
 const WORK: &str = "AFTERIMAGE_TEST_WORK";
@@ -28,7 +29,7 @@ pub fn in_child_process(work: &str, dir: &Path, input: &str) -> String {
 
 /// Starts `work` in the current directory, without waiting for it.
 pub fn start(work: &str) -> Child {
-    let mut command = Command::new(std::env::current_exe().unwrap());
+    let mut command = children::command(std::env::current_exe().unwrap());
     command
         .env(WORK, work)
         .env(DIR, ".")
