@@ -8,7 +8,7 @@ default:
 run *args:
     cargo sim run {{args}}
 
-# Format, lints, the API check, `cargo test` and the madsim suites: `just check`, or `just check api`.
+# Format, lints, `cargo test` and the madsim suites: `just check`, or `just check doc`.
 check *parts:
     .ci/check {{parts}}
 
@@ -159,9 +159,11 @@ include:
 dist:
     python/dist
 
-# The crates' API against that of the last release: see docs/compatibility.md.
-api *args:
-    .ci/api {{args}}
+# What the user docs of the last release show, against today's code: see docs/compatibility.md.
+released:
+    cargo sim --version
+    PATH="$PWD/target/debug:$PATH" .ci/released commands
+    PATH="$PWD/target/debug:$PATH" .ci/released examples
 
 # Formatting and lints alone.
 lint:

@@ -25,8 +25,6 @@ mod mutants;
 mod openraft;
 mod out;
 mod program;
-#[cfg(test)]
-mod released_commands;
 mod replay;
 mod seed;
 mod shrink;

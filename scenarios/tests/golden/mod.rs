@@ -1,4 +1,4 @@
-//! Tests against the files in `v1` to `v6`, which released programs wrote (see `write`). They must
+//! Tests against the files in `v1` to `v7`, which released programs wrote (see `write`). They must
 //! keep opening, and each report must keep its fields. Never change them to make a test pass.
 #![allow(clippy::disallowed_methods, reason = "a test's own files are real")]
 
@@ -16,7 +16,7 @@ use crate::machine::recorder;
 use crate::shell::Shell;
 
 /// The sets of golden files, oldest first.
-const SETS: [&str; 6] = ["v1", "v2", "v3", "v4", "v5", "v6"];
+const SETS: [&str; 7] = ["v1", "v2", "v3", "v4", "v5", "v6", "v7"];
 /// How many of the first sets repeat the cases and files of the earlier ones. A later set has only
 /// what was new in its release.
 const FULL_SETS: usize = 5;
@@ -275,12 +275,25 @@ fn released_seed_files_and_plans_are_read_whole() {
 /// Only the command line reads the table `cluster`, so this takes the plans alone.
 #[test]
 fn released_plans_for_real_programs_are_read_whole() {
-    for name in ["adapter.toml", "generated.toml"] {
-        let text = read(&golden("v6/cluster-seeds").join(name));
-        let bare = text.split("'''\n").nth(1).expect("a plan");
-        let file: FullSeedFile = bare.parse().expect("a plan");
-        assert_eq!(file.plan.to_string(), bare);
+    for set in ["v6", "v7"] {
+        for name in ["adapter.toml", "generated.toml"] {
+            let text = read(&golden(set).join("cluster-seeds").join(name));
+            let bare = text.split("'''\n").nth(1).expect("a plan");
+            let plan: afterimage_sim::__private::Plan = bare.parse().expect("a plan");
+            assert_eq!(plan.to_string(), bare);
+        }
     }
+}
+
+/// The file is read before its images are looked for.
+#[test]
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+fn a_released_conversion_of_a_compose_file_lacks_only_its_image() {
+    let shell = Shell::new();
+    shell.put("composed.toml", &read(&golden("v7/composed.toml")));
+    let mut command = shell.command("cluster composed.toml");
+    let output = command.env("PATH", "").output().expect("it starts");
+    crate::shell::check_error(&output, "image `absent`");
 }
 
 #[test]

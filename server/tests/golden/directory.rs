@@ -209,14 +209,16 @@ async fn check_on_disk(source: &Path) {
 
 #[tokio::test]
 async fn released_directories_keep_their_state_sessions_and_members() {
-    for set in ["v1", "v3", "v5", "v5-nonces", "v5-terms"] {
+    for set in ["v1", "v3", "v5", "v5-nonces", "v5-terms", "v6"] {
         check(&golden(set)).await;
     }
 }
 
 #[tokio::test]
 async fn a_machine_goes_on_from_a_released_checkpoint() {
-    check_on_disk(&golden("v5-terms")).await;
+    for set in ["v5-terms", "v6"] {
+        check_on_disk(&golden(set)).await;
+    }
 }
 
 #[tokio::test]

@@ -27,6 +27,7 @@ const SECOND: &str = "0.1.1";
 const THIRD: &str = "0.1.2";
 const FOURTH: &str = "0.1.3";
 const FIFTH: &str = "0.1.4";
+const SIXTH: &str = "0.1.5";
 
 fn released_program(version: &str) -> Result<PathBuf, &'static str> {
     let name = format!("../target/released/program-{version}");
@@ -380,6 +381,12 @@ async fn a_cluster_of_0_1_3_is_upgraded_and_repairs_wiped_members_meanwhile() {
 async fn a_cluster_of_0_1_4_is_upgraded_and_repairs_wiped_members_meanwhile() {
     require!(released_program(FIFTH));
     upgrade_with_wipes(FIFTH).await;
+}
+
+#[tokio::test]
+async fn a_cluster_of_0_1_5_is_upgraded_and_repairs_wiped_members_meanwhile() {
+    require!(released_program(SIXTH));
+    upgrade_with_wipes(SIXTH).await;
 }
 
 #[tokio::test]
