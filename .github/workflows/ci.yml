@@ -1,15 +1,20 @@
 name: ci
 on: [push, pull_request]
 
+env:
+  RUSTUP_TOOLCHAIN: "1.100"
+
 jobs:
   gate:
     runs-on: ubuntu-latest
     timeout-minutes: 50
     steps:
       - uses: actions/checkout@v4
+      - uses: actions/setup-node@v4
+        with: { node-version: 26 }
       # The tests of isolated checks need user namespaces.
       - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
-      - run: sudo env "PATH=$PATH" "HOME=$HOME" .ci/run
+      - run: sudo env "PATH=$PATH" "HOME=$HOME" "RUSTUP_TOOLCHAIN=$RUSTUP_TOOLCHAIN" .ci/run
 
   # The trait and the simulated disk are for every system; the real one is for Linux.
   portable:
@@ -29,7 +34,7 @@ jobs:
       - uses: actions/checkout@v4
       - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: sudo apt-get update -qq && sudo apt-get install -y -qq redis-server python3-redis
-      - run: cargo install --locked mdbook@0.5.2
+      - run: cargo install --locked mdbook@0.5.4
       - run: .ci/book
       - uses: actions/upload-pages-artifact@v3
         with: { path: target/book }

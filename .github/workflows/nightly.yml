@@ -5,6 +5,9 @@ on:
   workflow_dispatch:
 concurrency: nightly-campaign
 
+env:
+  RUSTUP_TOOLCHAIN: "1.100"
+
 jobs:
   shard:
     runs-on: ubuntu-latest
@@ -67,4 +70,4 @@ jobs:
       - uses: actions/checkout@v4
       # Clusters of real programs need user namespaces.
       - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
-      - run: sudo env "PATH=$PATH" "HOME=$HOME" .ci/long
+      - run: sudo env "PATH=$PATH" "HOME=$HOME" "RUSTUP_TOOLCHAIN=$RUSTUP_TOOLCHAIN" .ci/long

@@ -7,6 +7,9 @@ on:
   workflow_dispatch:
 concurrency: nightly-campaign
 
+env:
+  RUSTUP_TOOLCHAIN: "1.100"
+
 jobs:
   shard:
     runs-on: ubuntu-latest

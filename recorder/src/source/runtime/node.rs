@@ -65,7 +65,7 @@ fn attach(_: &mut Reader<'_>, _: &Maps) -> Attached {
 
 impl FrameProvider for Node {
     fn frames(&self, memory: &mut Reader<'_>, caller: &Caller<'_>) -> Result<Vec<Line>, String> {
-        const NO_HOOK: &str = "its hook did not load; that needs Node 16 or later, NODE_OPTIONS \
+        const NO_HOOK: &str = "its hook did not load; that needs Node 26 or later, NODE_OPTIONS \
                                passed on, /proc, and no permission model";
         const NO_LOG: &str = "its log of pending calls could not be read, or overflowed";
         let hook = caller.hook.ok_or(NO_HOOK)?.as_ref()?;
