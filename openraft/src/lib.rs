@@ -4,11 +4,9 @@
 //! a [`Machine`] that you write. Each has a directory of its own, in the engine's format
 //! (`docs/format.md`), with the engine's promises for crashes and bad disks.
 //!
-//! **Alpha.** OpenRaft 0.10 has only alpha releases. Its traits, and the serde form of its entries
-//! and memberships, change from one release to the next, so this crate depends on exactly one of
-//! them. The data on disk has a version of its encoding (see `payload`), separate from the engine's
-//! version. If a later alpha needs another encoding, old data is refused with an error that names
-//! the version.
+//! **Versions.** This crate needs OpenRaft 0.10.2 or a later 0.10. The data on disk has a version of
+//! its encoding (see `payload`), separate from the engine's version. Data of a newer version is
+//! refused with an error that names it.
 //!
 //! **When data is durable.** When `append` calls its callback with `Ok`, the entries were synced.
 //! `save_vote`, `truncate_after` and `purge` return when their change is durable, and so do
@@ -27,13 +25,8 @@
 //! at once, except for the last entries that the hint does not cover. In both cases, call
 //! `Raft::wait_for_recovery` before you serve reads.
 //!
-//! **Make OpenRaft's configuration with [`safe`].** It switches `enable_leader_restore` off.
-//! By default, a restarted OpenRaft leader resumes its term without an election. But a leader sends
-//! entries before they are durable in its own log. If a power cut loses them, it reuses their log
-//! ids for other entries, and the replicas diverge. The README of this crate has a trace.
-//!
 //! **Why this is a separate crate**, and not a feature `openraft` of the engine: the dependencies
-//! of a feature are in every user's lock file, and OpenRaft's alphas would decide when the engine
+//! of a feature are in every user's lock file, and OpenRaft's releases would decide when the engine
 //! needs a new version.
 //!
 //! **One leader per term.** The engine identifies an entry by index and term, so the leader id must
@@ -77,6 +70,6 @@ pub use config::{Config, LogId, position};
 pub use log_reader::LogReader;
 pub use log_store::{LogStore, Stepper};
 pub use machine::{Machine, SnapshotBuilder, StateMachine};
-pub use safe::{Unsafe, safe};
+pub use safe::safe;
 pub use snapshot_data::SnapshotData;
 pub use snapshot_store::SnapshotStore;

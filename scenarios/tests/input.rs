@@ -234,8 +234,8 @@ fn seed_files_of_openraft_go_to_its_program() {
     };
     for line in [
         "replay theirs.toml",
-        "replay --mutant leader-restore-outside --trace theirs.toml",
-        "shrink theirs.toml --mutant leader-restore-outside",
+        "replay --mutant adapter-vote-not-saved --trace theirs.toml",
+        "shrink theirs.toml --mutant adapter-vote-not-saved",
         "keep theirs.toml",
         "regress .",
     ] {

@@ -100,7 +100,6 @@ async fn serve(
     let kv = Kv::default();
     let machine = Machine::open(host()?, &dir.join("snapshot"), options, kv.clone())?;
     let snapshots = machine.snapshots().clone();
-    // Turns off `enable_leader_restore`, which is unsafe if a power cut takes the log's end.
     let config = afterimage_openraft::safe(config)?;
     let raft = Raft::new(id, config, Network, log, machine).await?;
     let node = Node {

@@ -33,14 +33,13 @@ pub struct Log {
 }
 
 impl Log {
-    /// Reports the initial role, from the stored vote, before OpenRaft starts. `restores_leader`:
-    /// OpenRaft lets a leader go on leading after a restart.
-    pub fn report_initial_role(&mut self, hard_state: HardState, restores_leader: bool) {
+    /// Reports the initial role, from the stored vote, before OpenRaft starts.
+    pub fn report_initial_role(&mut self, hard_state: HardState) {
         if let Some(NodeId(number)) = hard_state.vote {
             // The stored number is the node's id times two, plus one if the vote is committed.
             let (node, committed) = (NodeId(number >> 1), number & 1 == 1);
-            // A former leader that is not restored starts as a follower with no known leader.
-            let node = Some(node).filter(|node| *node != self.id || restores_leader);
+            // A former leader knows no leader, and must win a new election.
+            let node = Some(node).filter(|node| *node != self.id);
             self.report_role(hard_state.term, node, committed);
         }
     }

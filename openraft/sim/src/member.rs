@@ -8,7 +8,6 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use afterimage_engine::Env;
 use afterimage_engine::raft::{Change, NotLeader, Refused};
 use afterimage_engine::store::Options;
 use afterimage_openraft::{LogStore, SnapshotStore, StateMachine, Stepper, position, safe};
@@ -27,22 +26,6 @@ use crate::network::Link;
 use crate::observer::{Observer, Unobserved};
 use crate::runtime::Tasks;
 use crate::shared::Shared;
-
-// Names of planted bugs, described in `MUTANTS` below.
-const LEADER_RESTORE: &str = "leader-restore";
-const LEADER_RESTORE_OUTSIDE: &str = "leader-restore-outside";
-const READS_AT_ONCE: &str = "reads-at-once";
-
-/// Whether a leader goes on leading after a restart.
-fn restores_leader(start: &Start) -> bool {
-    start.has(LEADER_RESTORE) || is_judged_from_outside(start)
-}
-
-/// Whether the checkers see only what clients see, and the final states. A failure then shows that
-/// the bug harms users, and does not merely break a rule of Raft.
-fn is_judged_from_outside(start: &Start) -> bool {
-    start.has(LEADER_RESTORE_OUTSIDE) || start.has(READS_AT_ONCE)
-}
 
 type Machine = StateMachine<Types, Replica>;
 type Raft = openraft::Raft<Types, Machine>;
@@ -71,18 +54,6 @@ impl Member for OpenRaft {
     const TASKS: usize = 1;
     const MUTANTS: &'static [MutantInfo] = &[
         MutantInfo::of_member(
-            LEADER_RESTORE,
-            "OpenRaft's default: a restarted leader keeps leading in its term",
-        ),
-        MutantInfo::of_member(
-            LEADER_RESTORE_OUTSIDE,
-            "the same, judged by what clients get and by the last states alone",
-        ),
-        MutantInfo::of_member(
-            READS_AT_ONCE,
-            "the same again, and such a leader is read from before it has recovered",
-        ),
-        MutantInfo::of_member(
             ACKS_BEFORE_SYNC,
             "the log store says that entries are durable when it was given them",
         ),
@@ -110,11 +81,7 @@ impl Member for OpenRaft {
     async fn open(start: Start) -> Result<Self, Error> {
         // The checkers get their events through `env`. `Observer` translates votes, commits and
         // memberships for them. `Unobserved` drops all events; the snapshot store always uses it.
-        let env: Arc<dyn Env> = if is_judged_from_outside(&start) {
-            Arc::new(Unobserved(start.host.env.clone()))
-        } else {
-            start.host.env.clone()
-        };
+        let env = start.host.env.clone();
         let observer = Arc::new(Observer::new(start.id, env.clone()));
         let host = |env| Host {
             fs: start.host.fs.clone(),
@@ -157,9 +124,6 @@ impl Member for OpenRaft {
     }
 
     fn contents(&self) -> Result<Option<Contents>, Error> {
-        if is_judged_from_outside(&self.start) {
-            return Ok(None);
-        }
         let contents = Contents::read(self.stepper.store())?;
         self.observer.note_entries(&contents.entries);
         Ok(Some(Contents {
@@ -251,7 +215,6 @@ impl OpenRaft {
     fn start_raft(&mut self, log: LogStore<Types>, machine: Machine) -> Result<(), Error> {
         let Start { id, cluster, .. } = &self.start;
         let (id, tick_ms) = (*id, u64::from(cluster.tick_ms));
-        let restores_leader = restores_leader(&self.start);
         let election_ms = u64::from(cluster.election_ticks) * tick_ms;
         let config = Config {
             heartbeat_interval: u64::from(cluster.heartbeat_ticks) * tick_ms,
@@ -264,12 +227,7 @@ impl OpenRaft {
             max_in_snapshot_log_to_keep: cluster.trailing_entries,
             ..Config::default()
         };
-        let config = if restores_leader {
-            Arc::new(config.validate()?)
-        } else {
-            // Also turns off `enable_leader_restore`, which is unsafe after a power cut.
-            safe(config)?
-        };
+        let config = safe(config)?;
         let mut log = Log {
             inner: log,
             observer: self.observer.clone(),
@@ -278,7 +236,7 @@ impl OpenRaft {
             term: Term(0),
             bug: self.start.mutant.map(|mutant| mutant.name),
         };
-        log.report_initial_role(self.stepper.store().hard_state(), restores_leader);
+        log.report_initial_role(self.stepper.store().hard_state());
         let shared = self.shared.clone();
         // This link is only the factory of the links to other members. Its `to` is not used.
         let link = Link {
@@ -298,8 +256,6 @@ impl OpenRaft {
                 // Node 1 founds the cluster. On its later starts OpenRaft refuses this call.
                 raft.initialize(members).await.ok();
             }
-            let recovered = raft.wait_for_recovery(None).await.is_ok();
-            shared.lock().recovered = recovered;
         });
         Ok(())
     }
@@ -431,8 +387,6 @@ impl OpenRaft {
             RequestKind::Command => self.tasks.spawn(async move {
                 raft.client_write(Command::from(&request)).await.ok();
             }),
-            // A read is dropped until the state from before the restart is recovered.
-            RequestKind::Query if !shared.lock().recovered && !self.start.has(READS_AT_ONCE) => {}
             RequestKind::Query => self.tasks.spawn(async move {
                 let confirmed = raft.ensure_linearizable(ReadPolicy::ReadIndex).await;
                 let state = &mut *shared.lock();

@@ -26,8 +26,6 @@ pub struct State {
     pub applied: (Index, Term),
     /// Whether this member is the leader, judging by the last vote given to its log store.
     pub leads: bool,
-    /// Whether this member has reapplied all entries that it had applied before its restart.
-    pub recovered: bool,
 }
 
 impl Shared {

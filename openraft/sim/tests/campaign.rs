@@ -12,8 +12,7 @@ fn openraft_passes_a_campaign() {
     Campaign::new().seeds(60).run::<OpenRaft>().assert();
 }
 
-/// Each planted bug (mutant) must make some seed fail. One of them is OpenRaft's default setting,
-/// in which a restarted leader goes on leading in its old term.
+/// Each planted bug (mutant) must make some seed fail.
 #[test]
 fn every_planted_bug_is_found() {
     for mutant in OpenRaft::MUTANTS {
