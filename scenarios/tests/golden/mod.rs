@@ -293,7 +293,7 @@ fn a_released_conversion_of_a_compose_file_lacks_only_its_image() {
     shell.put("composed.toml", &read(&golden("v7/composed.toml")));
     let mut command = shell.command("cluster composed.toml");
     let output = command.env("PATH", "").output().expect("it starts");
-    crate::shell::check_error(&output, "image `absent`");
+    crate::shell::check_error(&output, "image absent");
 }
 
 #[test]
