@@ -31,6 +31,30 @@ fn each_listed_system_is_written_with_what_to_expect() {
     }
 }
 
+/// The files are adapted to other setups, in which their lists must not hide a new loss or outage.
+#[test]
+fn no_known_text_of_the_catalogue_matches_a_whole_rule() {
+    let shell = Shell::new();
+    let script = "for name in $(afterimage catalogue | sed '/^$/,$d; s/ .*//'); do
+                      afterimage catalogue $name >/dev/null
+                  done; ls */*.toml";
+    let rules = std::fs::read_to_string(crate::shell::root().join("docs/rules.md")).unwrap();
+    assert!(rules.contains("`elements-kept`") && rules.contains("`serves-again`"));
+    let mut texts = Vec::new();
+    for path in shell.sh(script, 0).lines() {
+        let mut file: toml::Table = shell.read(path).parse().unwrap();
+        let known = file
+            .remove("known")
+            .map(toml::Value::try_into::<Vec<String>>);
+        texts.extend(known.into_iter().flat_map(Result::unwrap));
+    }
+    assert!(!texts.is_empty());
+    for text in texts {
+        let symptom = text.split(" [faults: ").next().unwrap();
+        assert!(!rules.contains(&format!("`{symptom}`")), "{text}");
+    }
+}
+
 #[test]
 fn nothing_is_overwritten() {
     let shell = Shell::new();
