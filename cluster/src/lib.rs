@@ -43,8 +43,8 @@ pub mod __private {
         KnownText, Ruling, Signature, Triage, kind_of, signature_groups, triage,
     };
     pub use crate::model::{
-        CoreFile, FaultClass, Focus, Halt, Harm, ImageOptions, NodeFiles, ProgramFacts,
-        ProgramFinding, ProgramOutcome, Start, TellingTime, millis,
+        CoreFile, FaultClass, Focus, Gap, GapClass, GapKind, GapState, Halt, Harm, ImageOptions,
+        NodeFiles, ProgramFacts, ProgramFinding, ProgramOutcome, Start, TellingTime, millis,
     };
     pub use crate::subject::{Cluster, ProgramRunner};
 }

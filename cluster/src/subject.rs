@@ -71,11 +71,6 @@ impl Cluster {
         })
     }
 
-    /// What may be a mistake in the file or in its images.
-    pub fn warnings(&self) -> impl Iterator<Item = &String> {
-        self.file.warnings.iter().chain(&self.machines.warnings)
-    }
-
     /// Such as `n1 is db0, n2 is db1`. `None` if no machine has a name of the user's.
     pub fn host_names(&self) -> Option<String> {
         let all = self.file.machines.iter().zip(&self.file.hosts);

@@ -131,6 +131,8 @@ pub enum Event {
     JobEnded(u64, ExitStatus),
     /// Another process, with this name, has died of a signal that stands for a crash.
     Crashed(String, ExitStatus),
+    /// The beginning of a `writev` to descriptor 2, wherever that leads. glibc reports corrupt memory so.
+    Diagnostic(String),
     /// The named call or feature is not simulated, and the program got an error. A machine reports
     /// each name once.
     Refused(String),

@@ -175,6 +175,7 @@ impl Node {
                 Event::JobEnded(number, status) => self.stdout.push(format!("{number}: {status}")),
                 Event::Crashed(name, status) => self.stderr.push(format!("{name}: {status}")),
                 Event::Refused(name) => self.refused.push(name),
+                Event::Diagnostic(_) => {}
             }
         }
         Ok(sent)

@@ -29,9 +29,19 @@ pub fn write(path: &Path, text: &impl ToString) -> Result<(), Error> {
         .map_err(Error::io("write", path))
 }
 
-/// Writes a file that goes with a verdict, and returns its path unless that fails: see [`delivered`].
-pub fn attach(path: &Path, text: &impl ToString) -> Option<String> {
-    delivered(write(path, text)).map(|()| path.display().to_string())
+/// Writes a file whose name the command has chosen, and returns its path: see [`atomic::write_new`].
+pub fn write_new(wanted: &Path, text: &impl ToString) -> Result<PathBuf, Error> {
+    atomic::write_new(wanted, text.to_string().as_bytes()).map_err(Error::io("write", wanted))
+}
+
+/// Like [`write_new`], for a file that goes with a verdict. `None` if that fails: see [`delivered`].
+pub fn attach(wanted: &Path, text: &impl ToString) -> Option<PathBuf> {
+    delivered(write_new(wanted, text))
+}
+
+/// The path of an attached file in a report, which is empty if the file could not be written.
+pub fn shown(attached: Option<&Path>) -> String {
+    attached.map_or(String::new(), |path| path.display().to_string())
 }
 
 #[allow(clippy::disallowed_methods)] // The command line's own files are real.

@@ -14,6 +14,7 @@ mod diagnostics;
 mod error;
 mod explore;
 mod files;
+mod gaps;
 mod interrupt;
 mod json;
 mod junit;

@@ -18,7 +18,7 @@ use crate::cli::{self, Seed, ShrinkArgs};
 use crate::clock::Stopwatch;
 use crate::cluster::stored::placed;
 use crate::error::Error;
-use crate::files::{DEFAULT_DIR, names_a_dir};
+use crate::files::{self, DEFAULT_DIR, names_a_dir};
 use crate::out::style::{RED, styled};
 use crate::out::{Out, Sink, note};
 use crate::seed::load::{LoadedPlan, load_plan};
@@ -35,12 +35,15 @@ pub fn command(args: &ShrinkArgs) -> Result<Status, Error> {
     )?;
     let (json, mut out) = args.json.open()?;
     let (goal, failed) = choose_goal(&loaded, args.mutant)?;
-    let path = match &args.out {
-        Some(dir) if names_a_dir(dir) => path_in(dir, &loaded, goal.mutant),
-        Some(path) => path.clone(),
-        None => path_in(Path::new(DEFAULT_DIR), &loaded, goal.mutant),
+    // Only a file that the user has named is replaced.
+    let (path, sink) = match args.out.as_deref() {
+        Some(path) if !names_a_dir(path) => (path.to_owned(), Some(Sink::file(path)?)),
+        dir => {
+            let dir = dir.unwrap_or(Path::new(DEFAULT_DIR));
+            files::prepare_dir(dir)?;
+            (path_in(dir, &loaded, goal.mutant), None)
+        }
     };
-    let sink = Sink::file(&path)?;
 
     let clock = Stopwatch::start();
     let before = failed.resolved.clone();
@@ -51,9 +54,12 @@ pub fn command(args: &ShrinkArgs) -> Result<Status, Error> {
 
     let file = placed(seed_file(&loaded, &goal, &shrunk.report), &path);
     print(&mut out, &goal, &before, &file.plan, &shrunk, wall)?;
-    let command = cli::replay_command(&path, goal.mutant.map(|mutant| mutant.name));
-    let is_saved = sink.write(file.to_string().as_bytes());
-    if is_saved {
+    let saved = match sink {
+        Some(sink) => sink.write(file.to_string().as_bytes()).then_some(path),
+        None => files::attach(&path, &file),
+    };
+    if let Some(path) = &saved {
+        let command = cli::replay_command(path, goal.mutant.map(|mutant| mutant.name));
         writeln!(out, "  replay    {command}")?;
     }
     out.flush()?;
@@ -65,11 +71,7 @@ pub fn command(args: &ShrinkArgs) -> Result<Status, Error> {
         invariant: goal.invariant.name(),
         rule: shrunk.report.rule().map(RuleId::name),
         detail: shrunk.report.detail(),
-        file: if is_saved {
-            path.display().to_string()
-        } else {
-            String::new()
-        },
+        file: files::shown(saved.as_deref()),
         steps_before: before.steps.len(),
         steps: after.steps.len(),
         nodes_before: before.cluster.nodes,

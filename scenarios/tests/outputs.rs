@@ -218,6 +218,46 @@ fn a_refused_thread_is_no_verdict() {
 }
 
 #[test]
+fn a_file_that_a_command_names_itself_never_replaces_another() {
+    let failing = "--scenario store --mutant ack-before-sync";
+    for (line, status) in [
+        (format!("run {failing} --seeds 1"), 1),
+        (format!("replay 1 {failing}"), 1),
+        (format!("shrink 1 {failing} --budget 1"), 0),
+        (format!("keep 1 {failing} --budget 1"), 0),
+        ("explore append --mutant ack-before-sync".to_owned(), 1),
+    ] {
+        let shell = Shell::new();
+        let run = || shell.sh(&format!("afterimage {line} --out o/"), status);
+        let sums = || shell.sh("cksum o/*", 0);
+        run();
+        let first = sums();
+        run();
+        assert_eq!(sums(), first, "{line}: the same files are used again");
+        shell.sh("for file in o/*; do echo mine > $file; done", 0);
+        let changed = sums();
+        let printed = run();
+        let now = sums();
+        assert!(
+            changed.lines().all(|old| now.contains(old)),
+            "{line}: {now}"
+        );
+        assert_eq!(now.lines().count(), 2 * first.lines().count(), "{line}");
+        // `keep` also complains of the spoilt file.
+        let printed = printed.split("afterimage: ").next().unwrap();
+        let named = printed
+            .split_whitespace()
+            .map(|word| word.trim_end_matches(':'));
+        let named = Vec::from_iter(named.filter(|word| word.starts_with("o/")));
+        assert!(!named.is_empty(), "{printed}");
+        assert!(
+            named.iter().all(|path| shell.read(path) != "mine\n"),
+            "{printed}"
+        );
+    }
+}
+
+#[test]
 fn a_history_without_any_result_is_inconclusive() {
     let shell = Shell::new();
     shell.put(

@@ -1,6 +1,6 @@
 //! Follows the programs' own assertions, which the Antithesis SDKs write as lines of JSON.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use afterimage_engine::NodeId;
 use afterimage_sim::__private::external::interned;
@@ -61,6 +61,8 @@ pub(crate) struct Assertions {
     pub has_dropped_points: bool,
     /// An assertion that can fail was evaluated, or declared as unreachable.
     pub can_fail: bool,
+    /// The machines that have written an assertion.
+    pub writers: BTreeSet<GuestRole>,
 }
 
 impl Assertions {
@@ -87,6 +89,7 @@ impl Assertions {
         let Some(it) = parsed.or_else(salvaged).map_err(|it| it.to_string())? else {
             return Ok(Heard::Other);
         };
+        self.writers.insert(role);
         let name = excerpt(&it.message, NAME_CHARS_MAX);
         let is_unreachable = it.assert_type == AssertType::Reachability && !it.must_hit;
         let is_always = it.assert_type == AssertType::Always;

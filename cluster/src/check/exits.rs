@@ -12,14 +12,22 @@ use crate::model::Exemption;
 /// An injected error or a full disk excuses an exit until the node has run for this long at full speed.
 const EXCUSE_US: u64 = 10_000_000;
 
-/// The signals of a bad access, division or instruction. No fault of a disk is a reason for those.
-const MISTAKES: [(i32, &str); 3] = [
+/// The signals of a bad access, division or instruction. No fault of a disk is a reason for those:
+/// a simulated disk never fails the store into a map, so `SIGBUS` means an access beyond the end of a file.
+const MISTAKES: [(i32, &str); 4] = [
     (libc::SIGSEGV, "SIGSEGV"),
+    (libc::SIGBUS, "SIGBUS"),
     (libc::SIGFPE, "SIGFPE"),
     (libc::SIGILL, "SIGILL"),
 ];
 /// How the runtimes of Go and Java name a signal before they exit. What follows its name comes second.
 const CRASH_REPORTS: [(&str, &str); 3] = [("[signal ", ":"), ("", ": "), ("#  ", " (0x")];
+
+/// Until the cluster has served, a call that is not simulated may be the cause of a crash.
+pub(crate) const EARLY_CRASH: Exemption = Exemption {
+    reason: "before the cluster had served",
+    warns: true,
+};
 
 /// What a process has left of [`EXCUSE_US`], for each cause. A new process has no excuse.
 #[derive(Default, Clone, Copy)]
@@ -69,7 +77,7 @@ pub(crate) struct Circumstances {
 }
 
 impl Circumstances {
-    /// A program may abort on purpose, but so does one whose heap is corrupt. So that gets a warning.
+    /// A program may abort on purpose, as PostgreSQL does. `corruption.rs` recognises the other aborts.
     fn of_end(self, signal: Option<i32>) -> Option<Exemption> {
         let reason = if MISTAKES.iter().any(|(it, _)| signal == Some(*it)) {
             return None;
@@ -82,17 +90,12 @@ impl Circumstances {
         } else {
             return None;
         };
-        let warns = matches!(signal, Some(libc::SIGABRT | libc::SIGBUS | libc::SIGTRAP));
+        let warns = matches!(signal, Some(libc::SIGABRT | libc::SIGTRAP));
         Some(Exemption { reason, warns })
     }
 
-    /// Until the cluster has served, a call that is not simulated may be the cause.
-    pub fn of_crash(self, signal: i32, has_served: bool) -> Option<Exemption> {
+    pub fn of_crash(self, signal: i32) -> Option<Exemption> {
         self.of_end(Some(signal))
-            .or((!has_served).then_some(Exemption {
-                reason: "before the cluster had served",
-                warns: true,
-            }))
     }
 }
 

@@ -5,9 +5,11 @@
 mod assertion_fields;
 pub(crate) mod assertions;
 pub(crate) mod contacts;
+pub(crate) mod corruption;
 pub(crate) mod exits;
 pub(crate) mod history;
 pub(crate) mod majority;
 pub(crate) mod nodes;
 pub(crate) mod service;
+pub(crate) mod survivors;
 pub(crate) mod wrong_read;

@@ -2,7 +2,7 @@
 //!
 //! In many systems only the leader serves, and a former leader is right to refuse. So a node must
 //! serve reads or writes again only if it has served them, and nodes of its cluster serve them *side by
-//! side*. Any other node that does not serve gets a warning.
+//! side*. Any other node that does not serve leaves a gap.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +12,7 @@ use afterimage_history::Done;
 
 use super::contacts::Involved;
 use super::service::Unserved;
+use crate::model::{GapKind, RunGaps};
 
 /// A node serves side by side if the successes have come back to it this often, with no failure at
 /// that node in between. The leadership would have to move twice each time, unnoticed by the clients.
@@ -20,7 +21,8 @@ const RETURNS: u32 = 3;
 const GUESSES: u32 = 3;
 /// A node that no client has asked for this long is no longer waited for.
 const ASKED_US: u64 = 10_000_000;
-/// A node that has failed so many reads of old keys, and served none, does not serve reads again.
+/// A node does not serve reads again if it has failed so many reads of old keys and served none, or
+/// so many reads of one old key while it served others.
 const OLD_READS: u32 = 3;
 /// The names of a node's duties.
 const KINDS: [&str; 2] = ["read", "write"];
@@ -48,6 +50,26 @@ struct Node {
     /// The failed reads, after the faults, of keys that were written before. `None` once one has succeeded.
     failed_old_reads: Option<u32>,
     last_old_failure_us: u64,
+    /// The old keys that the node has failed to read since it has served reads again, until it reads them.
+    unreadable_keys: BTreeMap<String, FailedReads>,
+    /// Whether the latest final read at the node has succeeded.
+    is_final_read_ok: Option<bool>,
+}
+
+#[derive(Default)]
+struct FailedReads {
+    count: u32,
+    last_us: u64,
+}
+
+/// Why a node must answer each final read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ReadDuty {
+    /// It has served reads, and nodes serve them side by side.
+    Proven,
+    /// It has served writes side by side, and the workload has no reads. Only a run without faults
+    /// shows whether such a node answers reads at all.
+    Presumed,
 }
 
 impl Node {
@@ -128,7 +150,7 @@ impl NodeService {
     }
 
     /// For a read after the faults, of a key that was written before.
-    pub fn follow_old_read(&mut self, done: Done, involved: &Involved, now_us: u64) {
+    pub fn follow_old_read(&mut self, key: &str, done: Done, involved: &Involved, now_us: u64) {
         let nodes = match done {
             Done::Ok => involved.answerer.as_slice(),
             Done::Fail | Done::Info => &involved.asked,
@@ -138,7 +160,35 @@ impl NodeService {
             let failed = node.failed_old_reads.filter(|_| done != Done::Ok);
             node.failed_old_reads = failed.map(|count| count + 1);
             node.last_old_failure_us = now_us;
+            if done == Done::Ok {
+                node.unreadable_keys.remove(key);
+            } else if node.duties[0].has_served_again {
+                let failed = node.unreadable_keys.entry(key.to_owned()).or_default();
+                failed.count += 1;
+                failed.last_us = now_us;
+            }
         }
+    }
+
+    /// An adapter has made a final read at this node.
+    pub fn follow_final_read(&mut self, id: NodeId, done: Done) {
+        let node = self.nodes.get_mut(&id).expect("only nodes are asked");
+        node.is_final_read_ok = Some(done == Done::Ok);
+    }
+
+    /// The nodes that must each answer the final reads.
+    pub fn readers(&self) -> BTreeMap<NodeId, ReadDuty> {
+        let has_reads = self.nodes.values().any(|node| node.duties[0].has_served);
+        let (kind, duty) = if has_reads {
+            (0, ReadDuty::Proven)
+        } else {
+            (1, ReadDuty::Presumed)
+        };
+        let serving = self
+            .checked()
+            .filter(|(_, node)| node.duties[kind].has_served);
+        let readers = serving.filter(|_| self.is_shared(kind));
+        readers.map(|(id, _)| (id, duty)).collect()
     }
 
     /// An operation that began after the faults still waits for this node, which is as bad as a failure.
@@ -150,6 +200,16 @@ impl NodeService {
     /// A node that must still serve again, if the clients have asked it lately or may yet begin to.
     /// The faults ended at `healed_us`, and the nodes have `limit_us` from then on.
     pub fn unserved(&self, now_us: u64, healed_us: u64, limit_us: u64) -> Option<Unserved> {
+        let asked_within_us = ASKED_US.min(limit_us / 2);
+        // The clients get time to repeat a read after one failure, but only several fail the run.
+        let lacks_key = |node: &Node| {
+            let is_in_time = now_us < healed_us + limit_us;
+            self.is_shared(0)
+                && node.unreadable_keys.values().any(|failed| {
+                    now_us < failed.last_us + asked_within_us
+                        && (is_in_time || failed.count >= OLD_READS)
+                })
+        };
         let is_awaited = |node: &Node, kind: usize| {
             let (duty, other) = (node.duties[kind], node.duties[1 - kind]);
             // A failing operation is slow, so by chance a dead node may get only reads, or only writes,
@@ -164,10 +224,11 @@ impl NodeService {
             self.is_shared(kind)
                 && duty.has_served
                 && !node.has_served_again(kind)
-                && now_us < asked_us + ASKED_US.min(limit_us / 2)
+                && now_us < asked_us + asked_within_us
         };
         self.checked().find_map(|(id, node)| {
-            let kind = (0..2).find(|kind| is_awaited(node, *kind))?;
+            let kind = (0..2).find(|kind| is_awaited(node, *kind));
+            let kind = kind.or_else(|| lacks_key(node).then_some(0))?;
             let kind = if node.duties[kind].has_served_again {
                 "read of an older key"
             } else {
@@ -181,31 +242,28 @@ impl NodeService {
     }
 
     /// For a run that has come to its end.
-    pub fn warnings(&self) -> impl Iterator<Item = String> {
-        self.checked().filter_map(|(id, node)| {
-            let duties = &node.duties;
-            if duties[0].has_served_again && node.failed_old_reads > Some(0) {
-                return Some(format!(
-                    "n{id} has failed each read of an older key since the faults"
-                ));
+    pub fn add_gaps(&self, gaps: &mut RunGaps) {
+        for (id, node) in self.checked() {
+            let of_node = |kind: GapKind| kind.of(format!("n{id}"));
+            let has_served = node.duties.iter().any(|duty| duty.has_served);
+            gaps.decide(!has_served, of_node(GapKind::NodeNeverServed));
+            if !has_served {
+                continue;
             }
-            let has_stopped = |kind: &usize| {
-                let duty = duties[*kind];
-                duty.has_served && !duty.has_served_again
-            };
-            let stopped = Vec::from_iter((0..2).filter(has_stopped).map(|kind| KINDS[kind]));
-            let lack = match stopped[..] {
-                _ if !duties.iter().any(|duty| duty.has_served) => {
-                    "never served a client".to_owned()
-                }
-                [] => return None,
-                [kind] => format!("not served a {kind} since the faults"),
-                _ => "not served a client since the faults".to_owned(),
-            };
-            Some(format!(
-                "n{id} has {lack}; if that is right, set its `serves`"
-            ))
-        })
+            let [reads, writes] = node.duties;
+            let has_stopped =
+                !reads.has_served_again && (reads.has_served || !writes.has_served_again);
+            gaps.decide(has_stopped, of_node(GapKind::NodeStoppedServing));
+            let only_reads = !has_stopped && writes.has_served && !writes.has_served_again;
+            gaps.open_if(only_reads, of_node(GapKind::NodeOnlyReads));
+            let fails_old_reads = node.is_final_read_ok == Some(false)
+                || node.failed_old_reads > Some(0)
+                || !node.unreadable_keys.is_empty();
+            let gap = of_node(GapKind::OldReadsFailed);
+            gaps.open_if(fails_old_reads && !has_stopped, gap.clone());
+            let has_read = node.is_final_read_ok == Some(true) || node.failed_old_reads.is_none();
+            gaps.close_if(has_read && !fails_old_reads, gap);
+        }
     }
 
     /// Whether nodes have served writes side by side.
@@ -230,12 +288,14 @@ impl NodeService {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::GapState;
 
     const SECOND_US: u64 = 1_000_000;
 
     /// One write per second: `+2` succeeds at n2, `?2` seems to, and `-2` fails there. `r2` is a
-    /// successful read. `o2` is one of an older key, and `x2` such a read that fails. The faults end at `|`.
-    /// Returns the node that is awaited after the last write, and the warnings.
+    /// successful read. `o2` is one of an older key, and `x2` such a read that fails. `O2` reads another older key.
+    /// The faults end at `|`.
+    /// Returns the node that is awaited after the last write, and the open gaps.
     fn after(writes: &str) -> (Option<u64>, String) {
         let ids = (1..=3).filter(|id| *id < 3 || writes.contains('3'));
         let mut service = NodeService::new(ids.map(|id| (NodeId(id), false)));
@@ -256,7 +316,7 @@ mod tests {
                 invoked: 0,
                 process: String::new(),
                 key: None,
-                is_write: !"rox".contains(outcome),
+                is_write: !"roOx".contains(outcome),
                 is_conditional: false,
                 description: String::new(),
             };
@@ -266,15 +326,17 @@ mod tests {
                 is_certain: outcome != "?",
             };
             service.follow(&entry, &involved, healed_us.map(|_| now_us));
-            if "ox".contains(outcome) {
-                service.follow_old_read(entry.done.unwrap(), &involved, now_us);
+            if "oOx".contains(outcome) {
+                let key = if outcome == "O" { "other" } else { "old" };
+                service.follow_old_read(key, entry.done.unwrap(), &involved, now_us);
             }
         }
         let unserved = service.unserved(now_us, healed_us.unwrap(), 6 * SECOND_US);
-        (
-            unserved.map(|it| it.machine.0),
-            service.warnings().collect(),
-        )
+        let mut gaps = RunGaps::default();
+        service.add_gaps(&mut gaps);
+        let open = gaps.iter().filter(|(_, state)| *state == GapState::Open);
+        let texts = open.map(|(gap, _)| gap.to_string());
+        (unserved.map(|it| it.machine.0), texts.collect())
     }
 
     const SIDE_BY_SIDE: &str = "+1 +2 +1 +2 +1 +2 +1 +2";
@@ -313,33 +375,35 @@ mod tests {
         let before = format!("{SIDE_BY_SIDE} {}", SIDE_BY_SIDE.replace('+', "r"));
         let then = |rest| after(&format!("{before} | +1 +2 r1 r2 {rest}"));
         assert_eq!(then("x2 r2 x2 r2 x2").0, Some(2));
-        assert_eq!(then("x2 x2 x2 o2 x2"), (None, String::new()));
-        for rest in ["x2 r2", "x2 x2 x2 r2 r2 r2 r2"] {
-            let (awaited, warning) = then(rest);
-            assert!(awaited.is_none() && warning.contains("n2 has failed each read of an older"));
+        assert_eq!(then("x2 x2 x2 o2"), (None, String::new()));
+        // One unreadable key is enough, whatever other old keys the node reads.
+        assert_eq!(then("O2 x2 O2 x2 x2").0, Some(2));
+        for rest in ["x2 r2", "O2 x2 r2", "x2 x2 x2 r2 r2 r2 r2"] {
+            let (awaited, gaps) = then(rest);
+            assert!(awaited.is_none() && gaps.contains("n2 has failed to read older data"));
         }
     }
 
     #[test]
-    fn a_node_that_need_not_serve_gets_a_warning() {
-        for (writes, warning) in [
-            (format!("{SIDE_BY_SIDE} | -2 +1 +1 +1"), "n2 has not served"),
+    fn a_node_that_need_not_serve_leaves_a_gap() {
+        for (writes, gap) in [
+            (
+                format!("{SIDE_BY_SIDE} | -2 +1 +1 +1"),
+                "n2 has served no read",
+            ),
             // The leadership moves back and forth.
             (
                 "+1 -1 +2 -2 ".repeat(5) + "| +1 -2 +1 -2",
-                "n2 has not served",
+                "n2 has served no read",
             ),
             ("+1 -2 +1 -2 | +1 -2".to_owned(), "n2 has never served"),
             (
                 format!("{SIDE_BY_SIDE} r2 | r2 +1 +1 +1"),
-                "n2 has not served a write",
+                "n2 has served reads since the faults, but no write",
             ),
         ] {
-            let (awaited, warnings) = after(&writes);
-            assert!(
-                awaited.is_none() && warnings.starts_with(warning),
-                "{writes}"
-            );
+            let (awaited, gaps) = after(&writes);
+            assert!(awaited.is_none() && gaps.starts_with(gap), "{writes}");
         }
         assert_eq!(after(&format!("{SIDE_BY_SIDE} | +1 +2")).1, "");
     }

@@ -54,7 +54,7 @@ pub struct ClusterFile {
     pub lag_limit_ms: Option<u64>,
     pub known: Vec<KnownText>,
     /// What may be a mistake, each with its line.
-    pub warnings: Vec<String>,
+    pub notes: Vec<String>,
 }
 
 #[derive(Debug, Clone)]

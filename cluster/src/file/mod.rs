@@ -183,9 +183,9 @@ fn read(text: &str) -> Result<ClusterFile, Mistake> {
         hosts,
         images: raw.images.clone(),
         templates: raw.templates.clone(),
-        warnings: (placed.iter().flat_map(|it| it.program.spans()))
+        notes: (placed.iter().flat_map(|it| it.program.spans()))
             .chain(raw.action.iter().flat_map(RawAction::spans))
-            .flat_map(|span| placeholders::warnings(text, span))
+            .flat_map(|span| placeholders::notes(text, span))
             .collect(),
         model,
         adapters,

@@ -63,9 +63,9 @@ pub fn find(text: &str) -> Option<String> {
     all.find(|placeholder| places(text, placeholder, true).next().is_some())
 }
 
-/// A warning for each single word in braces within this part of the file, unless it is a placeholder,
+/// A note for each single word in braces within this part of the file, unless it is a placeholder,
 /// a variable of the shell or a part of a template.
-pub fn warnings(text: &str, span: Range<usize>) -> Vec<String> {
+pub fn notes(text: &str, span: Range<usize>) -> Vec<String> {
     let part = &text[span.clone()];
     let unknown = part.match_indices('{').filter_map(|(at, _)| {
         let (word, _) = part[at + 1..].split_once('}')?;
@@ -77,14 +77,14 @@ pub fn warnings(text: &str, span: Range<usize>) -> Vec<String> {
         let is_foreign = part[..at].ends_with(['$', '{', '%']);
         (is_word && !is_foreign && !KNOWN.contains(&word)).then_some((at, word))
     });
-    let warning = |(at, word)| {
+    let note = |(at, word)| {
         format!(
             "line {}: `{{{word}}}` stays as it is; the placeholders are {{{}}}",
             line_of(text, span.start + at),
             KNOWN.join("}, {"),
         )
     };
-    unknown.map(warning).collect()
+    unknown.map(note).collect()
 }
 
 #[cfg(test)]
@@ -92,7 +92,7 @@ mod tests {
     #[test]
     fn only_a_single_unknown_word_is_a_misspelt_placeholder() {
         let text = "{name} ${HOME} {{x}} %{pid} {} {1} {a,b} {print $1}\n{adress}:1 {Data} {é";
-        let found = super::warnings(text, 0..text.len());
+        let found = super::notes(text, 0..text.len());
         let starts = Vec::from_iter(found.iter().map(|it| it.split(" stays").next().unwrap()));
         assert_eq!(starts, ["line 2: `{adress}`", "line 2: `{Data}`"]);
     }

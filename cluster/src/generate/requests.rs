@@ -361,6 +361,14 @@ impl Requests {
         self.last_reads()
     }
 
+    /// The reads that show all of one node's data. A queue has none, because its drain takes the elements.
+    pub fn reads_of_whole_node(&self) -> VecDeque<Request> {
+        match self.read.0 {
+            "dequeue" => VecDeque::new(),
+            _ => self.last_reads(),
+        }
+    }
+
     /// The reads that each adapter tries at the end, because its own node may have fallen behind.
     pub fn last_reads_of_each(&self) -> VecDeque<Request> {
         match self.read.0 {

@@ -35,7 +35,7 @@ fn described(nodes: u8, faults: &[FaultClass]) -> ClusterFile {
         known: Vec::new(),
         commands: Vec::new(),
         runbook_commands: Vec::new(),
-        warnings: Vec::new(),
+        notes: Vec::new(),
     }
 }
 

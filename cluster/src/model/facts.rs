@@ -10,7 +10,7 @@ use afterimage_engine::NodeId;
 use afterimage_sim::__private::Outcome;
 use afterimage_sim::__private::external::Annex;
 
-use super::{GuestRole, NodeFiles, ProgramFinding, ProgramTrace};
+use super::{GuestRole, NodeFiles, ProgramFinding, ProgramTrace, RunGaps};
 
 #[derive(Debug, Clone)]
 pub struct CoreFile {
@@ -43,8 +43,7 @@ pub struct ProgramFacts {
     pub refused_calls: BTreeSet<String>,
     /// The directories of their images in which nodes have left files. No fault has tested those.
     pub written_outside: BTreeSet<String>,
-    /// Reasons for which the run has tested less than the user may think.
-    pub warnings: Vec<String>,
+    pub gaps: RunGaps,
     /// The successful operations, by the name of the node that answered them.
     pub served: BTreeMap<String, u64>,
     /// What the programs' own assertions expect to be reached, and whether it was.

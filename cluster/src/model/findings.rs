@@ -9,7 +9,7 @@ use super::{GuestRole, Headline};
 pub struct Exemption {
     /// A clause that can follow the finding's message.
     pub reason: &'static str,
-    /// The finding may be a bug all the same, so the user should look at it.
+    /// The finding may be a bug all the same, so `--deny-warnings` does not accept it.
     pub warns: bool,
 }
 

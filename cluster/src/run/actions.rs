@@ -15,7 +15,9 @@ use afterimage_sim::trace::TraceEvent;
 
 use super::ProgramRun;
 use crate::check::service::Unserved;
-use crate::model::{ActionStep, ActionTarget, GuestRole, LineKind, RunbookAction, excerpt};
+use crate::model::{
+    ActionStep, ActionTarget, GapKind, GuestRole, LineKind, RunGaps, RunbookAction, excerpt,
+};
 
 /// The pause before a command that has failed is started again.
 const RETRY_US: u64 = 1_000_000;
@@ -90,16 +92,14 @@ impl ActionQueue {
     }
 
     /// For a run that has come to its end.
-    pub fn warnings(&self) -> impl Iterator<Item = String> {
-        self.has_succeeded.iter().filter_map(|(name, succeeded)| {
+    pub fn add_gaps(&self, gaps: &mut RunGaps) {
+        for (name, has_succeeded) in &self.has_succeeded {
             if self.abandoned.as_ref() == Some(name) {
-                Some(format!(
-                    "the action `{name}` was given up, because a command kept failing after the faults"
-                ))
+                gaps.open(GapKind::ActionAbandoned.of(name));
             } else {
-                (!succeeded).then(|| format!("the action `{name}` was skipped each time"))
+                gaps.decide(!has_succeeded, GapKind::ActionSkipped.of(name));
             }
-        })
+        }
     }
 }
 

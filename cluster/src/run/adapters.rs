@@ -24,7 +24,7 @@ use super::workload::Origin;
 use super::{ProgramRun, REVIEW_EVERY_US};
 use crate::file::ClusterFile;
 use crate::generate::requests::{Request, Requests};
-use crate::model::{AdapterSetup, GuestRole, LineKind, excerpt};
+use crate::model::{AdapterSetup, GapKind, GuestRole, LineKind, RunGaps, excerpt};
 
 /// A final read of a whole set, queue or log gets so many times the timeout.
 const WHOLE_READ_TIMEOUTS: u64 = 4;
@@ -46,13 +46,15 @@ enum Purpose {
     Poll,
     /// A final read that some adapter must get through.
     Required,
+    /// A final read that its node must answer. The adapter repeats it until then.
+    Owed,
     /// A final read that this adapter tries once.
     Optional,
 }
 
 impl Purpose {
     fn is_final(self) -> bool {
-        matches!(self, Purpose::Required | Purpose::Optional)
+        matches!(self, Purpose::Required | Purpose::Owed | Purpose::Optional)
     }
 }
 
@@ -68,6 +70,7 @@ struct Adapter {
     /// How often it has exited since its last answer.
     exits: u32,
     optional_reads: VecDeque<Request>,
+    owed_reads: VecDeque<Request>,
     /// Its latest operation did not succeed.
     is_failing: bool,
     has_failed_last_read: bool,
@@ -140,6 +143,7 @@ impl Adapters {
             due_us: 0,
             exits: 0,
             optional_reads: VecDeque::new(),
+            owed_reads: VecDeque::new(),
             is_failing: false,
             has_failed_last_read: false,
             read_to_repeat: None,
@@ -206,17 +210,27 @@ impl Adapters {
     }
 
     /// Each of the nodes in `copies` must answer one, once they agree. The `damaged` nodes are asked for
-    /// each key, because a flipped bit may be in any.
-    pub fn begin_last_reads(&mut self, copies: &[u8], damaged: &[u8]) {
+    /// each key, because a flipped bit may be in any. The `readers` must each answer for all data.
+    pub fn begin_last_reads(&mut self, copies: &[u8], damaged: &[u8], readers: &[u8]) {
         if let Some(watch) = self.copies.as_mut().filter(|_| !copies.is_empty()) {
             watch.begin(copies);
             let reads = copies.iter().map(|node| self.requests.read_of_copy(*node));
             self.required_reads = reads.collect();
             return;
         }
-        self.required_reads = self.requests.last_reads();
+        let whole = self.requests.reads_of_whole_node();
+        for node in readers {
+            if let Some(adapter) = self.each.iter_mut().find(|it| it.nodes.contains(node)) {
+                (adapter.owed_reads).extend(whole.iter().map(|read| read.at(*node)));
+            }
+        }
+        if self.each.iter().all(|it| it.owed_reads.is_empty()) {
+            self.required_reads = self.requests.last_reads();
+        }
         for adapter in &mut self.each {
-            adapter.optional_reads = self.requests.last_reads_of_each();
+            if !adapter.nodes.iter().all(|node| readers.contains(node)) {
+                adapter.optional_reads = self.requests.last_reads_of_each();
+            }
             for node in adapter.nodes.iter().filter(|node| damaged.contains(node)) {
                 let reads = self.requests.reads_of_all_keys();
                 (adapter.optional_reads).extend(reads.iter().map(|read| read.at(*node)));
@@ -235,19 +249,31 @@ impl Adapters {
     }
 
     pub fn have_read_all(&self) -> bool {
-        let is_done = |it: &Adapter| it.open.is_empty() && it.optional_reads.is_empty();
+        let is_done = |it: &Adapter| {
+            it.open.is_empty() && it.optional_reads.is_empty() && it.owed_reads.is_empty()
+        };
         self.required_reads.is_empty() && self.each.iter().all(is_done)
+    }
+
+    /// A final read that its node has not answered yet.
+    pub fn owed_read(&self) -> Option<&Request> {
+        self.each.iter().find_map(|adapter| {
+            let mut open = adapter.open.values();
+            let open = open.find(|(_, purpose)| *purpose == Purpose::Owed);
+            (open.map(|(sent, _)| &sent.request)).or(adapter.owed_reads.front())
+        })
     }
 
     pub fn have_all_failed_to_read(&self) -> bool {
         self.each.iter().all(|it| it.has_failed_last_read)
     }
 
-    pub fn warnings(&self) -> impl Iterator<Item = String> {
-        let failing = self.unsuccessful.iter();
-        let exit = "an adapter has exited, and was started again";
-        (failing.map(|f| format!("no `{f}` has succeeded")))
-            .chain(self.has_exited.then(|| exit.to_owned()))
+    pub fn add_gaps(&self, gaps: &mut RunGaps) {
+        for f in self.successful.iter().chain(&self.unsuccessful) {
+            let gap = GapKind::OperationNeverSucceeded.of(f);
+            gaps.decide(self.unsuccessful.contains(f), gap);
+        }
+        gaps.open_if(self.has_exited, GapKind::AdapterExited);
     }
 
     fn count(&mut self, f: &'static str, done: Done) {
@@ -381,6 +407,9 @@ impl ProgramRun {
                     let node = watch.take_due_node(now_us)?;
                     return Some((adapters.requests.read_of_copy(node), Purpose::Poll));
                 }
+                if let Some(request) = adapters.adapter(id).owed_reads.pop_front() {
+                    return Some((request, Purpose::Owed));
+                }
                 // A read that hangs at a node which does not serve would hold up the end.
                 let is_fit = |it: &Adapter| !it.is_failing && it.open.is_empty();
                 let gives_way = adapters.adapter(id).is_failing && adapters.each.iter().any(is_fit);
@@ -444,6 +473,9 @@ impl ProgramRun {
         let open = self.adapters().adapter(id).open.remove(&request_id);
         let (sent, purpose) = open.expect("the caller has checked that");
         self.add_to_history(id, &sent.entry(Some(answer)), origin(&sent, purpose));
+        if purpose.is_final() {
+            self.nodes.follow_final_read(NodeId(sent.node.into()), done);
+        }
         let is_old = (sent.request.key_name()).is_some_and(|key| self.old_keys.contains(&key));
         if self.healed_line.is_some() && is_old && sent.request.is_read() && done != Done::Ok {
             self.adapters().adapter(id).read_to_repeat = Some(sent.request.at(sent.node));
@@ -474,9 +506,13 @@ impl ProgramRun {
         }
         if purpose.is_final() && done != Done::Ok {
             adapter.has_failed_last_read = true;
-            adapter.optional_reads.clear();
-            if purpose == Purpose::Required {
-                adapters.required_reads.push_back(sent.request);
+            if purpose == Purpose::Owed {
+                adapter.owed_reads.push_back(sent.request);
+            } else {
+                adapter.optional_reads.clear();
+                if purpose == Purpose::Required {
+                    adapters.required_reads.push_back(sent.request);
+                }
             }
         }
         // The last write gets time to spread, and each final read has the whole `recovery_limit`.

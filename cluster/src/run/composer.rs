@@ -7,7 +7,7 @@
 //! | `serial_driver_` | during the faults, again and again | `anytime_` |
 //! | `singleton_driver_` | one of them, once, in a run without other drivers | `anytime_` |
 //! | `anytime_` | during the faults | any driver |
-//! | `eventually_` | one of them, after the faults, once a driver has started; it kills all commands | nothing |
+//! | `eventually_` | one of them, after the faults, once a driver or `anytime_` has started; it kills all commands | nothing |
 //! | `finally_` | one of them, after the faults, once all commands have ended by themselves | nothing |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +19,7 @@ use super::test_commands::CommandKind::{
     Anytime, Eventually, Finally, First, Parallel, Serial, Singleton,
 };
 use super::test_commands::{CommandKind, TestCommand};
+use crate::model::{Gap, GapKind, RunGaps};
 
 const DRIVERS_MAX: u64 = 4;
 const DRIVER_PAUSE_US_MAX: u64 = 200_000;
@@ -77,10 +78,12 @@ pub struct Composer {
     /// Whether the commands may finish after the faults, although the template has `eventually_`.
     drains: bool,
     has_started_driver: bool,
+    /// A driver or an `anytime_` command has started, so the end of the run has something to check.
+    has_started_work: bool,
     has_lost_command: bool,
     /// How long a command may take after the faults.
     limit_us: u64,
-    pub warnings: Vec<String>,
+    pub gaps: RunGaps,
 }
 
 impl Composer {
@@ -104,9 +107,10 @@ impl Composer {
             anytime_due_us: 0,
             drains: rng.below(2) == 0,
             has_started_driver: false,
+            has_started_work: false,
             has_lost_command: false,
             limit_us,
-            warnings: Vec::new(),
+            gaps: RunGaps::default(),
             rng,
         };
         composer.next_driver = composer.draw_repeated_driver();
@@ -119,6 +123,10 @@ impl Composer {
 
     fn has(&self, kind: CommandKind) -> bool {
         self.commands.iter().any(|it| it.kind == kind)
+    }
+
+    fn of_template(&self, kind: GapKind) -> Gap {
+        kind.of(&self.commands[0].template)
     }
 
     fn count(&self, is_counted: impl Fn(CommandKind) -> bool) -> usize {
@@ -195,7 +203,7 @@ impl Composer {
                     return None;
                 }
                 // Only `eventually_` may kill a command, and check the cluster in its place.
-                let may_kill = self.has(Eventually) && self.has_started_driver;
+                let may_kill = self.has(Eventually) && self.has_started_work;
                 self.phase = if is_late && !self.running.is_empty() && !may_kill {
                     Phase::Checking { since_us }
                 } else {
@@ -223,12 +231,14 @@ impl Composer {
 
     fn choose_ending(&mut self, is_late: bool, now_us: u64) -> Phase {
         if let Some(command) = self.unfinished().filter(|_| is_late) {
-            let warning = format!(
-                "the test command {command} had not ended `recovery_limit` after the faults"
-            );
-            self.warnings.push(warning);
+            let gap = GapKind::CommandUnfinished.of(command);
+            self.gaps.open(gap);
         }
         let is_complete = self.running.is_empty() && !self.has_lost_command;
+        // Without `eventually_`, the whole check of the end is missing.
+        let is_prevented = !is_complete && self.has(Finally) && self.has(Eventually);
+        let gap = self.of_template(GapKind::FinallyPrevented);
+        self.gaps.open_if(is_prevented && self.drains, gap);
         let allowed = [
             (Finally, is_complete && self.drains),
             (Eventually, true),
@@ -236,7 +246,7 @@ impl Composer {
         ];
         let mut kinds = allowed
             .into_iter()
-            .filter(|(_, is_allowed)| *is_allowed && self.has_started_driver);
+            .filter(|(_, is_allowed)| *is_allowed && self.has_started_work);
         if let Some((kind, _)) = kinds.find(|(kind, _)| self.has(*kind)) {
             return Phase::CheckDue {
                 kind,
@@ -244,14 +254,7 @@ impl Composer {
             };
         }
         if self.has(Eventually) || self.has(Finally) {
-            let why = if self.has_started_driver {
-                "a command was killed"
-            } else {
-                "no driver had started"
-            };
-            self.warnings.push(format!(
-                "no test command checked the end of the run, because {why}"
-            ));
+            self.gaps.open(self.of_template(GapKind::EndUnchecked));
         }
         Phase::Done
     }
@@ -278,6 +281,7 @@ impl Composer {
     pub fn note_start(&mut self, index: usize, job: u64, now_us: u64) {
         self.running.insert(job, index);
         let kind = self.commands[index].kind;
+        self.has_started_work |= kind.is_driver() || kind == Anytime;
         if kind.is_driver() {
             self.has_started_driver = true;
             self.driver_due_us = now_us + self.rng.below(DRIVER_PAUSE_US_MAX);
@@ -301,12 +305,10 @@ impl Composer {
             First if !is_killed => self.phase = Phase::Prepared,
             Anytime => self.anytime_due_us = now_us + self.rng.below(ANYTIME_PAUSE_US_MAX),
             kind @ (Eventually | Finally) => {
-                if is_killed && self.phase != Phase::Done {
-                    self.warnings.push(format!(
-                        "a restart killed the test command {}",
-                        self.commands[index]
-                    ));
-                }
+                let gap = self.of_template(GapKind::EndUnchecked);
+                self.gaps.decide(is_killed, gap);
+                let gap = self.of_template(GapKind::FinallyPrevented);
+                self.gaps.close_if(kind == Finally && !is_killed, gap);
                 assert!(self.running.is_empty(), "{kind:?} runs alone");
                 self.phase = Phase::Done;
             }

@@ -11,8 +11,9 @@ use afterimage_sim::trace::TraceEvent;
 use super::ProgramRun;
 use super::guests::RESTART_US;
 use super::recovery::Stage;
-use crate::check::exits::{Circumstances, ExitVerdict, NodeExit};
-use crate::model::{Exemption, LineKind, ProgramFinding};
+use crate::check::corruption::reported_corruption;
+use crate::check::exits::{Circumstances, EARLY_CRASH, ExitVerdict, NodeExit};
+use crate::model::{Exemption, GapKind, LineKind, ProgramFinding};
 
 /// If a node exits this soon after the crash of one of its processes, the two are one failure.
 const CRASH_TO_EXIT_US: u64 = 1_000_000;
@@ -54,17 +55,35 @@ impl ProgramRun {
 
     /// A process has died of this signal, and the node may go on. `how` names both.
     pub(super) fn process_crashed(&mut self, node: NodeId, signal: i32, how: &str) {
-        let (role, now_us) = (self.guest(node).role, self.world.now_us);
-        if !role.is_node() || self.actions.program_on(node).is_some() {
+        if !self.runs_server(node) {
             return;
         }
+        let mut exemption = self.circumstances(node).of_crash(signal);
+        if exemption.is_none() && self.stage == Stage::Starting {
+            exemption = Some(EARLY_CRASH);
+            let gap = GapKind::EarlyCrash.of(self.guest(node).role);
+            self.gaps.open(gap);
+        }
+        self.add_crash(node, how, exemption);
+    }
+
+    /// Nothing excuses corrupt memory, and a program may go on after its report, or exit with any status.
+    pub(super) fn check_for_corruption(&mut self, node: NodeId, line: &str) {
+        if let Some(words) = reported_corruption(line).filter(|_| self.runs_server(node)) {
+            self.add_crash(node, &format!("its memory is corrupt: {words}"), None);
+        }
+    }
+
+    fn runs_server(&mut self, id: NodeId) -> bool {
+        self.guest(id).role.is_node() && self.actions.program_on(id).is_none()
+    }
+
+    fn add_crash(&mut self, node: NodeId, how: &str, exemption: Option<Exemption>) {
         self.trace_program(node, LineKind::Log, "crashed", || how.to_owned());
-        let has_served = self.stage != Stage::Starting;
-        let exemption = self.circumstances(node).of_crash(signal, has_served);
         let detail = format!("a process of n{node} has crashed ({how})");
         let found = Finding::of_node(node, RuleId::NodeStaysUp, detail);
         let mut finding = self.with_log(node, found, exemption);
-        finding.crash = Some((role, now_us));
+        finding.crash = Some((self.guest(node).role, self.world.now_us));
         self.add_finding(finding);
     }
 

@@ -338,11 +338,13 @@ impl ProgramRun {
                 let line = excerpt(&line, LINE_CHARS_MAX);
                 self.trace_program(id, LineKind::Log, "log", || line.clone());
                 let crash = reported_crash(&line);
-                self.guest(id).log.push(line);
+                self.guest(id).log.push(line.clone());
+                self.check_for_corruption(id, &line);
                 if let Some((signal, name)) = crash {
                     self.process_crashed(id, signal, &format!("{name}, by its log"));
                 }
             }
+            (Event::Diagnostic(text), _) => self.check_for_corruption(id, &text),
             (Event::Crashed(name, status), _) => {
                 let how = format!("{}, {status}", excerpt(&name, LINE_CHARS_MAX));
                 self.process_crashed(id, status.signal().unwrap_or_default(), &how);

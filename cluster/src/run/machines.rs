@@ -14,7 +14,7 @@ use super::readiness::SetupEvent;
 use super::test_commands::{self, TestCommand};
 use crate::file::{ClusterFile, Host, ImageUse, MachineCommand, SDK_VARIABLES, search_path};
 use crate::image::ImageFinder;
-use crate::model::{ImageOptions, image_key};
+use crate::model::{Gap, GapKind, ImageOptions, RunGaps, image_key};
 
 /// Where adapters find the Python module.
 const MODULE_DIR: &str = "/run/afterimage/python";
@@ -33,8 +33,8 @@ pub struct Machines {
     pub(super) setup_event: OnceLock<SetupEvent>,
     /// Of the images and the mounted files.
     pub hashes: BTreeMap<String, String>,
-    /// What may be a mistake in the images.
-    pub warnings: Vec<String>,
+    /// Those that the file and its images open for each run.
+    pub(super) gaps: RunGaps,
 }
 
 impl fmt::Debug for Machines {
@@ -149,16 +149,14 @@ impl ProgramFinder<'_> {
 }
 
 /// A harness sets these variables to run an SDK outside of Antithesis.
-fn diverted_assertions(command: &MachineCommand) -> Option<String> {
+fn diverted_assertions(command: &MachineCommand) -> Option<Gap> {
+    let [own_file, own_dir] = SDK_VARIABLES;
     let is_set = |name: &&str| command.env.get(*name).is_some_and(|it| it != "/dev/null");
-    let name = SDK_VARIABLES
-        .into_iter()
-        .find(is_set)
-        .filter(|_| command.image.is_some())?;
-    Some(format!(
-        "line {}: `env` sets {name}, so the program's assertions may not be read",
-        command.line
-    ))
+    // Only an image has a directory for assertions.
+    let names = [Some(own_file), command.image.as_ref().map(|_| own_dir)];
+    let name = names.into_iter().flatten().find(is_set)?;
+    let setting = format!("`env` of line {} sets {name}", command.line);
+    Some(GapKind::DivertedAssertions.of(setting))
 }
 
 fn about_image(command: &MachineCommand) -> impl Fn(String) -> String {
@@ -179,10 +177,13 @@ impl Machines {
             prepared: BTreeMap::new(),
         };
         let (mut each, mut disk_files) = (Vec::new(), Vec::new());
-        let (mut all_commands, mut warnings) = (Vec::new(), Vec::new());
+        let mut found = test_commands::TemplateFiles::default();
+        let mut gaps = RunGaps::default();
         for (index, (command, host)) in file.commands.iter().zip(&file.hosts).enumerate() {
             let program = finder.program(command, host)?;
-            warnings.extend(diverted_assertions(command));
+            if let Some(gap) = diverted_assertions(command) {
+                gaps.open(gap);
+            }
             let mut setup = finder.setup(file, index)?;
             let prepared = finder.prepare(command)?;
             if let Some(prepared) = prepared
@@ -190,14 +191,8 @@ impl Machines {
                 .filter(|_| test_commands::may_run_on(file, command))
             {
                 let id = NodeId(index as u64 + 1);
-                let found = test_commands::find(
-                    &prepared.files,
-                    id,
-                    &program,
-                    &mut setup.jobs,
-                    &mut warnings,
-                );
-                all_commands.extend(found.map_err(about_image(command))?);
+                let added = found.add(&prepared.files, id, &program, &mut setup.jobs);
+                added.map_err(about_image(command))?;
             }
             disk_files.push(prepared.map(|it| it.disk_files.clone()).unwrap_or_default());
             each.push((setup, program));
@@ -210,9 +205,7 @@ impl Machines {
         let digests = finder.images.found.iter();
         let digests = digests.map(|(name, image)| (image_key(name), image.digest.clone()));
         let of_mounts = finder.prepared.values().flat_map(|it| it.hashes.clone());
-        let test_commands = test_commands::select(all_commands, file, &mut warnings)?;
-        warnings.sort();
-        warnings.dedup();
+        let test_commands = found.select(file, &mut gaps)?;
         Ok(Machines {
             file: file.clone(),
             each,
@@ -221,7 +214,7 @@ impl Machines {
             test_commands,
             setup_event: OnceLock::new(),
             hashes: digests.chain(of_mounts).collect(),
-            warnings,
+            gaps,
         })
     }
 

@@ -14,6 +14,7 @@ mod early_acks;
 mod early_end;
 mod exits;
 mod fit;
+mod gaps;
 mod guests;
 mod halt;
 mod health;
@@ -41,7 +42,7 @@ mod volumes;
 mod workload;
 mod write_back;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::Arc;
 
@@ -78,12 +79,14 @@ use self::recovery::{Stage, Suspect};
 use self::startup::Startup;
 use crate::check::assertions::Assertions;
 use crate::check::majority::MajorityWrites;
-use crate::check::nodes::NodeService;
+use crate::check::nodes::{NodeService, ReadDuty};
 use crate::check::service::{Service, Unserved};
+use crate::check::survivors::Survivors;
 use crate::check::wrong_read::Answerers;
 use crate::file::ClusterFile;
 use crate::model::{
-    GuestRole, Halt, LineKind, OldestLoss, ProgramFinding, ProgramTrace, RunSettings,
+    GapKind, GuestRole, Halt, LineKind, OldestLoss, ProgramFinding, ProgramTrace, RunGaps,
+    RunSettings,
 };
 
 const REVIEW_EVERY_US: u64 = 20_000;
@@ -135,8 +138,11 @@ struct ProgramRun {
     unread_keys: BTreeSet<String>,
     /// The same, with those that were read.
     old_keys: BTreeSet<String>,
+    survivors: Survivors,
     /// Those that have not ended the run.
     findings: Vec<ProgramFinding>,
+    /// Those of the cluster file, and those that events have opened. `gaps.rs` adds the rest at the end.
+    gaps: RunGaps,
     /// When all clients had been served again.
     served_us: Option<u64>,
     has_written: bool,
@@ -154,6 +160,8 @@ struct ProgramRun {
     is_interrupted: fn() -> bool,
     service: Service,
     nodes: NodeService,
+    /// The nodes that must each answer the final reads of adapters.
+    readers: BTreeMap<NodeId, ReadDuty>,
     majority: Option<MajorityWrites>,
     actions: ActionQueue,
     /// Who was not served in time.
@@ -218,8 +226,7 @@ impl Machines {
             BTreeSet::from_iter(steps.map(|it| it.id))
         };
         if !tearing(plan).is_subset(&tearing(&outcome.resolved)) {
-            let warning = "a power cut found none of the writes that its `keep=` names";
-            facts.warnings.push(warning.to_owned());
+            facts.gaps.open(GapKind::KeepUnmatched);
         }
         if let Some(suspect) = suspect
             && outcome.rule() == Some(RuleId::ServesAgain)
@@ -228,17 +235,17 @@ impl Machines {
             let control = suspect.control_plan(plan);
             let ((calm, _), again) = run(&control, &RunOptions::default(), None, Halt::default());
             match calm.refusal {
-            Some(Refusal::Interrupted) => return Outcome::refused(plan.clone(), Refusal::Interrupted),
-            Some(refusal) if again == Some(suspect) => {
-                outcome.refusal = Some(refusal);
-                (outcome.verdict, outcome.violation) = (Verdict::Vacuous, None);
-                facts.findings.retain(|it| it.exemption.is_some());
+                Some(Refusal::Interrupted) => {
+                    return Outcome::refused(plan.clone(), Refusal::Interrupted);
+                }
+                Some(refusal) if again == Some(suspect) => {
+                    outcome.refusal = Some(refusal);
+                    (outcome.verdict, outcome.violation) = (Verdict::Vacuous, None);
+                    facts.findings.retain(|it| it.exemption.is_some());
+                }
+                Some(other) => facts.gaps.open(GapKind::ControlUndecided.of(other)),
+                None => {}
             }
-            Some(other) => facts.warnings.push(format!(
-                "a run without faults did not show whether the clients and actions work: {other}"
-            )),
-            None => {}
-        }
         }
         outcome.annex = Some(Arc::new(facts));
         outcome
@@ -328,6 +335,7 @@ impl Members for ProgramRun {
             Stop::PowerCut => self.power_off_guest(node),
         }
         self.world.mark_down(node);
+        self.survivors.note_stop(self.history.lines);
         self.note_restart();
     }
 
@@ -490,7 +498,9 @@ impl ProgramRun {
             healed_line: None,
             unread_keys: BTreeSet::new(),
             old_keys: BTreeSet::new(),
+            survivors: Survivors::default(),
             findings: Vec::new(),
+            gaps: machines.gaps.clone(),
             served_us: None,
             has_written: false,
             has_been_stuck: false,
@@ -500,6 +510,7 @@ impl ProgramRun {
             nodes: NodeService::new((1..).map(NodeId).zip(exempt)),
             majority: (cluster.available_within_ms)
                 .map(|ms| MajorityWrites::new(ms, unasked.map(|(id, _)| id).collect())),
+            readers: BTreeMap::new(),
             actions: ActionQueue::default(),
             readiness: Readiness::new(cluster, setup_event),
             oldest_losses: Vec::new(),

@@ -12,6 +12,7 @@ use super::composer::Composer;
 use super::guests::RESTART_US;
 use super::{ProgramRun, only_latency};
 use crate::check::exits::stays_silent;
+use crate::check::nodes::ReadDuty;
 use crate::check::service::Unserved;
 use crate::model::GuestRole;
 
@@ -147,11 +148,7 @@ impl ProgramRun {
                 }
             }
             Stage::LastReads { since_us } if is_overdue(since_us + hang_us) => {
-                let what = first_adapter.map_or("[final] has", |_| "the final reads have");
-                let unserved = Unserved {
-                    machine: last_reader.expect("it was started"),
-                    what: format!("{what} not succeeded"),
-                };
+                let unserved = self.unanswered_read(last_reader.expect("it was started"));
                 self.unserved.get_or_insert(unserved);
                 self.does_not_serve();
             }
@@ -165,6 +162,24 @@ impl ProgramRun {
                 self.world.is_finished = true;
             }
             _ => {}
+        }
+    }
+
+    /// What the final reads of `reader` lack.
+    fn unanswered_read(&self, reader: NodeId) -> Unserved {
+        let adapters = self.adapters.as_ref();
+        let Some(node) = adapters.and_then(|it| it.owed_read()?.node) else {
+            let what = adapters.map_or("[final] has", |_| "the final reads have");
+            return Unserved {
+                machine: reader,
+                what: format!("{what} not succeeded"),
+            };
+        };
+        let node = NodeId(node.into());
+        let is_proven = self.readers.get(&node) == Some(&ReadDuty::Proven);
+        Unserved {
+            machine: if is_proven { node } else { reader },
+            what: format!("a final read through n{node} has not succeeded"),
         }
     }
 
@@ -238,8 +253,15 @@ impl ProgramRun {
         };
         let copies = lag_limit_ms.map_or(Vec::new(), |_| self.nodes_with_copies());
         let damaged = self.damaged_nodes();
+        // A run that has failed already makes only one attempt.
+        if self.unserved.is_none() {
+            let required = self.required_nodes();
+            self.readers = self.nodes.readers();
+            self.readers.retain(|node, _| required.contains(node));
+        }
         if let Some(adapters) = &mut self.adapters {
-            return adapters.begin_last_reads(&copies, &damaged);
+            let readers = Vec::from_iter(self.readers.keys().map(|node| node.0 as u8));
+            return adapters.begin_last_reads(&copies, &damaged, &readers);
         }
         for client in self.guest_ids(GuestRole::is_client) {
             self.kill_guest(client);

@@ -293,18 +293,10 @@ impl ProgramRun {
         }
     }
 
-    /// For a run that has come to its end.
-    pub(super) fn operator_warnings(&self) -> impl Iterator<Item = String> {
-        let stays_down = |id: NodeId| {
+    pub(super) fn is_damaged_node_down(&self) -> bool {
+        self.world.active().any(|id| {
             let index = id.0 as usize - 1;
             self.guests[index].standing.is_damaged && !self.world.machines[index].is_up()
-        };
-        let warning = "a node did not come back after its disk was damaged, which is allowed";
-        let of_damage = self
-            .world
-            .active()
-            .any(stays_down)
-            .then(|| warning.to_owned());
-        self.actions.warnings().chain(of_damage)
+        })
     }
 }

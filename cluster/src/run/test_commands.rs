@@ -9,7 +9,7 @@ use afterimage_guest::__private::Program;
 
 use super::image_files::ImageFiles;
 use crate::file::{ClusterFile, MachineCommand};
-use crate::model::{GuestRole, excerpt};
+use crate::model::{Gap, GapKind, GuestRole, RunGaps, excerpt};
 
 const TEST_DIR: &str = "/opt/antithesis/test/v1";
 const IGNORED_PREFIX: &str = "helper_";
@@ -81,67 +81,84 @@ fn names_in(files: &ImageFiles, dir: &Path) -> Result<Vec<String>, String> {
         .collect())
 }
 
-/// Adds a job for each command. The commands get the variables and the directory of `program`.
-pub fn find(
-    files: &ImageFiles,
-    machine: NodeId,
-    program: &Program,
-    jobs: &mut Vec<Program>,
-    warnings: &mut Vec<String>,
-) -> Result<Vec<TestCommand>, String> {
-    let mut commands = Vec::new();
-    for template in names_in(files, Path::new(TEST_DIR))? {
-        let dir = Path::new(TEST_DIR).join(&template);
-        for name in names_in(files, &dir)? {
-            let path = dir.join(&name);
-            let kind = PREFIXES.iter().find(|(prefix, _)| name.starts_with(prefix));
-            let why = match kind {
-                _ if files.is_dir(&files.resolve(&path)?) => continue,
-                None => "its name has none of the prefixes",
-                Some(_) if !files.is_executable(&path) => "it is not executable",
-                Some(&(_, kind)) => {
-                    commands.push(TestCommand {
-                        template: excerpt(&template, NAME_CHARS_MAX),
-                        name: excerpt(&name, NAME_CHARS_MAX),
-                        kind,
-                        machine,
-                        job: jobs.len(),
-                    });
-                    jobs.push(Program {
-                        args: vec![path.to_string_lossy().into_owned()],
-                        executable: path,
-                        ..program.clone()
-                    });
-                    continue;
-                }
-            };
-            warnings.push(format!("{} is no test command: {why}", path.display()));
-        }
-    }
-    Ok(commands)
+/// The files in the templates of all machines.
+#[derive(Default)]
+pub struct TemplateFiles {
+    commands: Vec<TestCommand>,
+    /// The files that are no commands, each with its template.
+    strays: Vec<(String, Gap)>,
 }
 
-/// Keeps the templates that the file asks for, and that can be a workload.
-pub fn select(
-    mut commands: Vec<TestCommand>,
-    file: &ClusterFile,
-    warnings: &mut Vec<String>,
-) -> Result<Vec<TestCommand>, String> {
-    let drives = |it: &&TestCommand| it.kind.is_driver() || it.kind == CommandKind::Anytime;
-    let valid = BTreeSet::from_iter(commands.iter().filter(drives).map(|it| it.template.clone()));
-    if let Some(wanted) = &file.templates {
-        if let Some(name) = wanted.iter().find(|name| !valid.contains(*name)) {
-            return Err(format!(
-                "`templates` names {name}, but no image has a driver or an `anytime_` command in {TEST_DIR}/{name}"
-            ));
+impl TemplateFiles {
+    /// Adds a job for each command. The commands get the variables and the directory of `program`.
+    pub fn add(
+        &mut self,
+        files: &ImageFiles,
+        machine: NodeId,
+        program: &Program,
+        jobs: &mut Vec<Program>,
+    ) -> Result<(), String> {
+        for template in names_in(files, Path::new(TEST_DIR))? {
+            let dir = Path::new(TEST_DIR).join(&template);
+            for name in names_in(files, &dir)? {
+                let path = dir.join(&name);
+                let kind = PREFIXES.iter().find(|(prefix, _)| name.starts_with(prefix));
+                let gap = match kind {
+                    _ if files.is_dir(&files.resolve(&path)?) => continue,
+                    None if files.is_executable(&path) => GapKind::UnprefixedCommand,
+                    None => GapKind::IgnoredFile,
+                    Some(_) if !files.is_executable(&path) => GapKind::UnexecutableCommand,
+                    Some(&(_, kind)) => {
+                        self.commands.push(TestCommand {
+                            template: excerpt(&template, NAME_CHARS_MAX),
+                            name: excerpt(&name, NAME_CHARS_MAX),
+                            kind,
+                            machine,
+                            job: jobs.len(),
+                        });
+                        jobs.push(Program {
+                            args: vec![path.to_string_lossy().into_owned()],
+                            executable: path,
+                            ..program.clone()
+                        });
+                        continue;
+                    }
+                };
+                self.strays
+                    .push((excerpt(&template, NAME_CHARS_MAX), gap.of(path.display())));
+            }
         }
-        commands.retain(|it| wanted.contains(&it.template));
+        Ok(())
     }
-    for idle in commands.extract_if(.., |it| !valid.contains(&it.template)) {
-        let template = idle.template;
-        warnings.push(format!(
-            "the test template {template} has no driver and no `anytime_` command, and is not run"
-        ));
+
+    /// Keeps the templates that the file asks for, and that can be a workload.
+    pub fn select(
+        self,
+        file: &ClusterFile,
+        gaps: &mut RunGaps,
+    ) -> Result<Vec<TestCommand>, String> {
+        let TemplateFiles {
+            mut commands,
+            mut strays,
+        } = self;
+        let drives = |it: &&TestCommand| it.kind.is_driver() || it.kind == CommandKind::Anytime;
+        let valid =
+            BTreeSet::from_iter(commands.iter().filter(drives).map(|it| it.template.clone()));
+        if let Some(wanted) = &file.templates {
+            if let Some(name) = wanted.iter().find(|name| !valid.contains(*name)) {
+                return Err(format!(
+                    "`templates` names {name}, but no image has a driver or an `anytime_` command in {TEST_DIR}/{name}"
+                ));
+            }
+            commands.retain(|it| wanted.contains(&it.template));
+            strays.retain(|(template, _)| wanted.contains(template));
+        }
+        for (_, gap) in strays {
+            gaps.open(gap);
+        }
+        for idle in commands.extract_if(.., |it| !valid.contains(&it.template)) {
+            gaps.open(GapKind::TemplateWithoutDriver.of(idle.template));
+        }
+        Ok(commands)
     }
-    Ok(commands)
 }

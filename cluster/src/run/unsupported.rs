@@ -14,7 +14,6 @@ use crate::model::{ImageOptions, RunSettings};
 #[derive(Debug)]
 pub struct Machines {
     pub hashes: BTreeMap<String, String>,
-    pub warnings: Vec<String>,
     never: !,
 }
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_history::__private::Operations;
 use afterimage_sim::__private::{Outcome, Refusal, RuleId};
 use afterimage_sim::verdict::Verdict;
 
@@ -11,85 +10,12 @@ use super::adapters::Adapters;
 use crate::check::history::check;
 use crate::check::majority::MajorityWrites;
 use crate::model::{
-    Conflict, Focus, GuestRole, LogFocus, ProgramFacts, ProgramFinding, ProgramTrace, excerpt,
+    Conflict, Focus, GapKind, LogFocus, ProgramFacts, ProgramFinding, ProgramTrace, excerpt,
 };
 
-/// A shorter run may be a single failover.
-const SPARSE_FROM_S: u64 = 30;
 const PATH_CHARS_MAX: usize = 200;
-const CALM_WARNING: &str =
-    "no fault was planned, so a pass shows only that the system works without faults";
 
 impl ProgramRun {
-    fn warnings(&self) -> Vec<String> {
-        let mut all = vec![(
-            !self.has_written && self.world.refusal.is_none(),
-            "no node wrote to its data directory, so no disk was tested",
-        )];
-        if self.world.is_finished {
-            let has_probe = self.cluster.machines.contains(&GuestRole::Probe);
-            let has_unseen = matches!(&self.history.operations, Operations::Collection(it) if it.has_unseen_elements());
-            let faulty_s = self.world.healed_us.unwrap_or(0) / 1_000_000;
-            let is_sparse = faulty_s >= SPARSE_FROM_S && self.early_writes < faulty_s;
-            all.extend([
-                (
-                    is_sparse && self.cluster.model.is_some(),
-                    "less than one write a second succeeded during the faults; perhaps the cluster was mostly down",
-                ),
-                (
-                    (self.guests.iter()).any(|it| it.machine.may_have_lost_assertions()),
-                    "a program was killed before it had flushed its assertions, so a failed one may be lost; flush after each",
-                ),
-                (
-                    self.has_been_stuck,
-                    "the faults ended early, because writes did not resume within the plan's `stuck_ms`",
-                ),
-                (
-                    !self.unread_keys.is_empty(),
-                    "some written keys were not read after the faults",
-                ),
-                (
-                    (self.required_nodes().iter()).any(|id| !self.world.machines[id.0 as usize - 1].is_up()),
-                    "a node has sent nothing since its last restart",
-                ),
-                (
-                    (self.majority.as_ref()).is_some_and(|it| !it.is_tested),
-                    "no write succeeded in a fault that had lasted for `available_within` beside a healthy majority, so that limit was not tested",
-                ),
-                (
-                    self.readiness.is_setup_late,
-                    "`setup_complete` came after the faults had begun, because a run without faults had not sent it within `start_limit`",
-                ),
-                (
-                    has_probe && self.probed_leader.is_none(),
-                    "[leader] never named a node",
-                ),
-                (
-                    self.cluster.model.is_none() && !self.assertions.can_fail,
-                    "the file has no `model`, and no assertion that can fail was evaluated",
-                ),
-                (
-                    self.assertions.has_dropped_points,
-                    "the assertions have too many names, so some are not counted",
-                ),
-                (
-                    has_unseen,
-                    "dequeues with an unknown outcome may hide a loss",
-                ),
-            ]);
-        }
-        let general = all.into_iter().filter(|(applies, _)| *applies);
-        let of_adapters = self.adapters.iter().flat_map(Adapters::warnings);
-        let of_machines = (self
-            .nodes
-            .warnings()
-            .chain(of_adapters)
-            .chain(self.composer.iter().flat_map(|it| it.warnings.clone()))
-            .chain(self.operator_warnings()))
-        .filter(|_| self.world.is_finished);
-        (general.map(|(_, text)| text.to_owned()).chain(of_machines)).collect()
-    }
-
     /// Such a run is meant to show that the system works at all, so it can pass.
     fn is_calm(&self) -> bool {
         self.world.plan.steps.is_empty() && self.world.plan.kinds(&BTreeMap::new()).is_empty()
@@ -126,13 +52,13 @@ impl ProgramRun {
     pub(super) fn report(mut self, focus: Option<&Focus>) -> (Outcome, ProgramFacts) {
         let cores = self.write_cores();
         let files = self.stop_guests();
-        let warnings = self.warnings();
+        let gaps = self.final_gaps();
         let is_calm = self.is_calm();
         let mut findings = self.take_findings();
         self.forbid_pass_of_wrong_history();
         let mut facts = ProgramFacts {
             has_written: self.has_written,
-            warnings,
+            gaps,
             files,
             cores,
             oldest_losses: self.oldest_losses,
@@ -204,7 +130,7 @@ impl ProgramRun {
             Some(found) => Verdict::Fail(found.rule.invariant()),
             None if refusal.is_some() => Verdict::Vacuous,
             None if is_calm => {
-                facts.warnings.push(CALM_WARNING.to_owned());
+                facts.gaps.open(GapKind::NoFaults);
                 Verdict::Pass
             }
             None => outcome.verdict,

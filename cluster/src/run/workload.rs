@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use afterimage_engine::NodeId;
-use afterimage_history::__private::{LiveEntry, is_invocation};
+use afterimage_history::__private::{DataModel, LiveEntry, is_invocation};
 use afterimage_history::Done;
 use afterimage_sim::plan::Milestone;
+use serde_json::Value;
 
 use super::ProgramRun;
 use super::quotes::LastSuccess;
@@ -164,27 +165,19 @@ impl ProgramRun {
         }
         let after_faults_us = is_after_faults.then_some(self.world.now_us);
         (self.nodes).follow(&entry, &involved, after_faults_us);
-        let is_old = (entry.key.as_ref()).is_some_and(|key| self.old_keys.contains(key));
-        let reads_old_key = is_after_faults && is_old && !entry.is_write;
-        if let Some(done) = entry.done.filter(|_| reads_old_key) {
-            self.nodes
-                .follow_old_read(done, &involved, self.world.now_us);
+        let old_key = (entry.key.as_ref()).filter(|key| self.old_keys.contains(*key));
+        if let (Some(key), Some(done)) = (old_key, entry.done)
+            && is_after_faults
+            && !entry.is_write
+        {
+            (self.nodes).follow_old_read(key, done, &involved, self.world.now_us);
         }
         self.follow_for_majority(&entry, &involved);
         if entry.done != Some(Done::Ok) {
             return;
         }
         self.world.recorder.count_client_operation();
-        match entry.key {
-            Some(key) if entry.is_write && healed_line.is_none() => {
-                self.old_keys.insert(key.clone());
-                self.unread_keys.insert(key);
-            }
-            Some(key) if is_after_faults && (!entry.is_write || entry.is_conditional) => {
-                _ = self.unread_keys.remove(&key);
-            }
-            _ => {}
-        }
+        self.follow_keys(&entry, text, is_after_faults);
         if entry.is_write {
             // An invocation that is printed late would make a correct system look wrong.
             if origin.node.is_none() && self.guest(id).client.heard_at_line < entry.invoked {
@@ -205,6 +198,26 @@ impl ProgramRun {
         }
         self.readiness.has_served |= entry.is_write || origin.node.is_none();
         self.begin_faults_if_ready();
+    }
+
+    /// Notes which written keys were read again. `entry` has succeeded, and `text` is its line.
+    fn follow_keys(&mut self, entry: &LiveEntry, text: &str, is_after_faults: bool) {
+        // In the other models, no write replaces another.
+        if matches!(self.cluster.model, Some(DataModel::Linear(_))) {
+            let is_append = entry.is_write
+                && serde_json::from_str::<Value>(text).is_ok_and(|line| line["f"] == "append");
+            self.survivors.follow(entry, is_append);
+        }
+        match &entry.key {
+            Some(key) if entry.is_write && self.healed_line.is_none() => {
+                self.old_keys.insert(key.clone());
+                self.unread_keys.insert(key.clone());
+            }
+            Some(key) if is_after_faults && (!entry.is_write || entry.is_conditional) => {
+                _ = self.unread_keys.remove(key);
+            }
+            _ => {}
+        }
     }
 
     fn follow_for_majority(&mut self, entry: &LiveEntry, involved: &Involved) {

@@ -68,5 +68,5 @@ impl Kind {
 
 /// The name of the row of an excused finding.
 pub fn row_name(warns: bool) -> &'static str {
-    if warns { "warning" } else { "excused" }
+    if warns { "note" } else { "excused" }
 }

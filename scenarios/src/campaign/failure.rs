@@ -123,17 +123,19 @@ impl Failure {
             },
             ..report.resolved.clone()
         };
-        let mut path = handling.out.join(seed::file::name(&named, mutant));
+        let wanted = handling.out.join(seed::file::name(&named, mutant));
         let (runner, can_be_repeated) = (&run.runner, run.can_be_repeated());
         let save = |path: &Path, failed: &Outcome| {
             let is_there = run.is_of_a_search
                 && seed::file::peek(path).is_ok_and(|it| it.plan == failed.resolved);
-            let known = is_there.then(|| path.display().to_string());
+            let known = is_there.then(|| path.to_owned());
             known.or_else(|| {
                 files::attach(path, &placed(seed::file::of_failure(failed, mutant), path))
             })
         };
-        self.file = save(&path, &report).unwrap_or_default();
+        let saved = save(&wanted, &report);
+        self.file = files::shown(saved.as_deref());
+        let mut path = saved.unwrap_or(wanted);
 
         if can_be_repeated && handling.shrinks && !self.file.is_empty() {
             let budget = if first {
@@ -149,7 +151,7 @@ impl Failure {
             let shrunk_path = seed::file::path_of_shrunk(&path);
             report = run.report.clone();
             // The report describes a plan that can be replayed.
-            if let Some(file) = save(&shrunk_path, &smallest.report) {
+            if let Some(shrunk_path) = save(&shrunk_path, &smallest.report) {
                 (report, path) = (smallest.report, shrunk_path);
                 report.detail().clone_into(&mut self.detail);
                 self.impact = Impact::of(&report);
@@ -163,7 +165,7 @@ impl Failure {
                     steps_before: run.report.resolved.steps.len(),
                     steps: report.resolved.steps.len(),
                     minimal: smallest.end == StopReason::Minimum,
-                    original: std::mem::replace(&mut self.file, file),
+                    original: std::mem::replace(&mut self.file, path.display().to_string()),
                 });
             }
         }
@@ -175,7 +177,8 @@ impl Failure {
             if !matches!(explained.report.refusal, Some(Refusal::Interrupted)) {
                 let page = path.with_extension("html");
                 self.story = explained.text();
-                self.page = files::attach(&page, &explained.html(&explained.document()));
+                let page = files::attach(&page, &explained.html(&explained.document()));
+                self.page = page.map(|path| path.display().to_string());
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 
-use afterimage_cluster::__private::{ProgramOutcome, signature_groups};
+use afterimage_cluster::__private::{GapClass, ProgramOutcome, signature_groups};
 use afterimage_disk::__private::safe_line;
 use afterimage_disk::numbers::plural;
 use serde::{Deserialize, Serialize};
@@ -50,29 +50,32 @@ pub fn count(set_aside: u64) -> String {
     }
 }
 
-/// The name and the text of each row of the summary.
-pub fn rows(report: &CampaignReport) -> Vec<(&'static str, String)> {
+/// The text of each row `known` of the summary.
+pub fn rows(report: &CampaignReport) -> Vec<String> {
     let mut counts = Counts::new();
     for run in &report.totals.known_failures {
         *counts.entry(run.known.clone().into()).or_default() += 1;
     }
-    let suppressed = counts
-        .iter()
-        .map(|(text, runs)| ("known", format!("{text} ({})", plural(*runs, "run"))));
+    let row = |(text, runs)| format!("{text} ({})", plural(runs, "run"));
+    counts.into_iter().map(row).collect()
+}
+
+/// What the summary says about the known texts themselves.
+pub fn remarks(report: &CampaignReport) -> impl Iterator<Item = (GapClass, String)> {
     let unmatched = report.unmatched_known.iter().map(|text| {
-        let warning = format!("--known {} matches no failure", shell_word(text));
-        ("warning", warning)
+        let remark = format!("--known {} matches no failure", shell_word(text));
+        (GapClass::Fact, remark)
     });
     let (known_runs, runs) = (report.totals.set_aside, report.totals.seeds);
     let crowded = (2 * known_runs > runs).then(|| {
         let runs = plural(runs, "run");
-        let warning = format!(
+        let remark = format!(
             "{known_runs} of {runs} had a known failure, which can cut a run short or hide another; \
              leave its faults out of `faults`"
         );
-        ("warning", warning)
+        (GapClass::Sampled, remark)
     });
-    suppressed.chain(unmatched).chain(crowded).collect()
+    unmatched.chain(crowded)
 }
 
 /// Lists the signatures of the failures as the text to paste, with the most harmful first.

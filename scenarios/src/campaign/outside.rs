@@ -72,5 +72,6 @@ pub fn write_page(
         "{}-{:#x}-outside-fault-model.html",
         first.scenario, first.seed
     );
-    files::attach(&dir.join(name), &explained.html(&document))
+    let page = files::attach(&dir.join(name), &explained.html(&document));
+    page.map(|path| path.display().to_string())
 }

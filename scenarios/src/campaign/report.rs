@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use afterimage_cluster::__private::ProgramOutcome;
+use afterimage_cluster::__private::{GapClass, ProgramOutcome};
 use afterimage_disk::__private::safe_line;
 use afterimage_disk::numbers::{grouped, plural};
 use afterimage_disk::shard::Shard;
@@ -13,13 +13,14 @@ use afterimage_sim::report::Activity;
 use afterimage_sim::verdict::Verdict;
 use serde::{Deserialize, Serialize};
 
-use super::excused::{self, Excused};
+use super::excused::Excused;
 use super::failure::Failure;
 use super::known::{self, KnownRun};
 use super::labels::{Name, Reached, Unreached};
 use super::outside::OutsideRun;
 use super::turns::Shares;
 use super::{SeedRun, excess};
+use crate::gaps::{self, Gaps};
 use crate::json::{self, Number};
 use crate::status::Status;
 
@@ -60,7 +61,7 @@ pub struct CampaignReport {
     /// The known texts that no failure has matched.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unmatched_known: Vec<String>,
-    /// A warning makes the campaign inconclusive.
+    /// Each row `sampled` or `note` makes the campaign inconclusive.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub denies_warnings: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -145,7 +146,10 @@ pub struct ProgramTotals {
     /// The directories of their images in which nodes have left files.
     #[serde(default, skip_serializing_if = "Counts::is_empty")]
     pub written_outside: Counts,
+    /// The runs that have left each of `gaps` open, by its text.
     pub warnings: Counts,
+    #[serde(default, skip_serializing_if = "Gaps::is_empty")]
+    pub gaps: Gaps,
     #[serde(default, skip_serializing_if = "Excused::is_empty")]
     pub excused: Excused,
     /// The successful operations, by the node that answered them.
@@ -159,6 +163,7 @@ pub struct ProgramTotals {
 impl ProgramTotals {
     fn of_run(run: &SeedRun) -> Self {
         let facts = &run.report.programs();
+        let gaps = Gaps::of_run(&run.report);
         ProgramTotals {
             without_effect: super::has_missed(run).into(),
             with_writes: facts.has_written.into(),
@@ -176,9 +181,8 @@ impl ProgramTotals {
             written_outside: (facts.written_outside.iter())
                 .map(|it| (it.clone().into(), 1))
                 .collect(),
-            warnings: (facts.warnings.iter().cloned())
-                .map(|it| (it.into(), 1))
-                .collect(),
+            warnings: gaps.open().map(|gap| (gap.text.into(), 1)).collect(),
+            gaps,
             excused: Excused::of_run(run),
             served: (facts.served.iter())
                 .map(|(node, count)| (node.clone().into(), *count))
@@ -196,6 +200,7 @@ impl ProgramTotals {
         add_counts(&mut self.refused_calls, other.refused_calls);
         add_counts(&mut self.written_outside, other.written_outside);
         add_counts(&mut self.warnings, other.warnings);
+        self.gaps.add(other.gaps);
         self.excused.add(other.excused);
         add_counts(&mut self.served, other.served);
         add_counts(&mut self.assertions, other.assertions);
@@ -203,15 +208,47 @@ impl ProgramTotals {
 }
 
 impl Totals {
-    /// Why the passes of real programs prove too little.
-    fn gap_of_programs(&self) -> Option<&'static str> {
-        let programs = self
-            .programs
-            .as_ref()
-            .filter(|_| self.passed > 0 && self.failures.is_empty())?;
-        (programs.with_writes == 0 && self.kinds.contains_key("crash")).then_some(
-            "the power cuts had no data to lose: store it in {data}, or leave `power-cut` out of `faults`",
-        )
+    /// The blind gaps of real programs, each with its remedy.
+    fn blind_gaps(&self) -> Vec<String> {
+        let Some(programs) = &self.programs else {
+            return Vec::new();
+        };
+        let mut blind = Vec::from_iter(programs.gaps.blind().map(|gap| gap.describe_runs()));
+        let classified: u128 = programs.gaps.open().map(|gap| u128::from(gap.runs)).sum();
+        let counted: u128 = programs.warnings.values().copied().map(u128::from).sum();
+        if counted > classified {
+            blind.push(
+                "a report of an earlier version has `warnings`, and does not say whether they \
+                 hide a loss: run that shard again"
+                    .to_owned(),
+            );
+        }
+        blind
+    }
+
+    /// What passes unless warnings are denied: the sampled gaps and the facts.
+    fn remarks(&self) -> Vec<(GapClass, String)> {
+        let Some(programs) = &self.programs else {
+            return Vec::new();
+        };
+        let passing = programs
+            .gaps
+            .open()
+            .filter(|gap| gap.class != GapClass::Blind);
+        let mut remarks = Vec::from_iter(passing.map(|gap| (gap.class, gap.describe_runs())));
+        // A run that ends early does not get to its later steps.
+        if self.passed + programs.without_effect == self.seeds {
+            for (kind, planned) in self.kinds.iter().filter(|(_, it)| it.effect == 0) {
+                let fault = FAULT_NAMES.iter().find(|fault| **kind == *fault.step);
+                let kind = fault.map_or(&**kind, |fault| fault.name);
+                let runs = plural(planned.on, "run");
+                let text = format!("`{kind}` never had an effect ({runs})");
+                remarks.push((GapClass::Sampled, text));
+            }
+        }
+        let doubtful = programs.excused.kinds().filter(|(_, kind)| kind.warns);
+        remarks.extend(doubtful.map(|(_, kind)| (GapClass::Fact, kind.describe())));
+        remarks
     }
 
     fn rows_of_programs(&self) -> Vec<(&'static str, String)> {
@@ -229,24 +266,8 @@ impl Totals {
         for (what, runs) in &programs.refused_calls {
             add("refused", what, *runs);
         }
-        for (what, runs) in &programs.warnings {
-            add("warning", what, *runs);
-        }
-        // A run that ends early does not get to its later steps.
-        if self.passed + programs.without_effect == self.seeds {
-            for (kind, planned) in self.kinds.iter().filter(|(_, it)| it.effect == 0) {
-                let fault = FAULT_NAMES.iter().find(|fault| **kind == *fault.step);
-                let kind = fault.map_or(&**kind, |fault| fault.name);
-                add(
-                    "warning",
-                    &format!("`{kind}` never had an effect"),
-                    planned.on,
-                );
-            }
-        }
-        let kinds = programs.excused.kinds();
-        rows.extend(kinds.map(|(_, it)| (excused::row_name(it.warns), it.describe())));
-        rows.extend(self.gap_of_programs().map(|it| ("unproven", it.to_owned())));
+        let excused = programs.excused.kinds().filter(|(_, kind)| !kind.warns);
+        rows.extend(excused.map(|(_, kind)| ("excused", kind.describe())));
         rows
     }
 }
@@ -424,7 +445,21 @@ impl CampaignReport {
 
     /// The name and the text of each row that only the summary of real programs has.
     pub fn rows_of_programs(&self) -> Vec<(&'static str, String)> {
-        [self.totals.rows_of_programs(), known::rows(self)].concat()
+        let mut rows = self.totals.rows_of_programs();
+        rows.extend(known::rows(self).into_iter().map(|text| ("known", text)));
+        let blind = self.totals.blind_gaps().into_iter();
+        let classified = self
+            .remarks()
+            .chain(blind.map(|text| (GapClass::Blind, text)));
+        rows.extend(classified.map(|(class, text)| (gaps::row_name(class), text)));
+        rows
+    }
+
+    fn remarks(&self) -> impl Iterator<Item = (GapClass, String)> {
+        self.totals
+            .remarks()
+            .into_iter()
+            .chain(known::remarks(self))
     }
 
     pub fn early_end(&self) -> Option<String> {
@@ -459,9 +494,8 @@ impl CampaignReport {
         }
         gaps.extend(totals.missed.iter().map(Unreached::to_string));
         gaps.extend(excess::of_scenarios(self));
-        gaps.extend(totals.gap_of_programs().map(str::to_owned));
-        let warnings = self.rows_of_programs().into_iter();
-        let denied = warnings.filter(|(name, _)| *name == "warning" && self.denies_warnings);
+        gaps.extend(totals.blind_gaps());
+        let denied = self.remarks().filter(|_| self.denies_warnings);
         gaps.extend(denied.map(|(_, text)| format!("denied warning: {}", safe_line(&text))));
         gaps
     }

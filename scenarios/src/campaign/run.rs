@@ -337,7 +337,9 @@ fn short_command(campaign: &Campaign, handling: &Handling, run: &SeedRun) -> Res
     // The seed of a search stands for another plan each night.
     let hash = xxh3_64(plan.to_string().as_bytes());
     let path = (handling.out).join(format!("{}-{hash:016x}.plan", run.scenario));
-    if needs_plan(campaign, run) && files::attach(&path, plan).is_some() {
+    if needs_plan(campaign, run)
+        && let Some(path) = files::attach(&path, plan)
+    {
         return Ok(cli::replay_command(
             &path,
             campaign.mutant.map(|mutant| mutant.name),

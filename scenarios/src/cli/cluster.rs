@@ -37,7 +37,7 @@ pub struct ClusterArgs {
     /// Suppress failures whose message or signature contains TEXT; may be repeated
     #[arg(long, value_name = "TEXT", value_parser = |text: &str| KnownText::try_from(text.to_owned()))]
     pub known: Vec<KnownText>,
-    /// Exit with 3 if the summary has a warning
+    /// Also exit with 3 if the summary has a row `sampled` or `note`
     #[arg(long)]
     pub deny_warnings: bool,
     /// Do not shrink failures, and leave the search for a missing sync to `replay`

@@ -79,11 +79,8 @@ fn build(
     )?;
     if consent == Consent::Named {
         trust::remember_cluster(&cluster.source.dir, &cluster.source.text);
-        for warning in cluster.warnings() {
-            out::note(&safe_line(&format!(
-                "warning: {}: {warning}",
-                path.display()
-            )));
+        for text in &cluster.file.notes {
+            note(&format!("note: {}: {text}", path.display()));
         }
     }
     Ok(Arc::new(cluster))

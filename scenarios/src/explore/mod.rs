@@ -228,7 +228,7 @@ fn save_violation(
         invariant: found.violation.invariant.name().to_owned(),
         rule: Some(rule_of(found, mutant).to_string()),
         crash_point: found.crash_point(),
-        file: files::attach(&args.search.out.join(name), &file).unwrap_or_default(),
+        file: files::shown(files::attach(&args.search.out.join(name), &file).as_deref()),
         detail: found.violation.detail.clone(),
         replayed: found.replayed.to_string(),
     }

@@ -31,6 +31,7 @@ use crate::clock::Stopwatch;
 use crate::cluster::stored::placed;
 use crate::error::Error;
 use crate::files::{self, DEFAULT_DIR};
+use crate::gaps::Gaps;
 use crate::json::{self, hex};
 use crate::out::style::{GREEN, RED, YELLOW, styled};
 use crate::out::{Out, Sink, delivered, note, packed, sinks};
@@ -98,19 +99,25 @@ fn run_and_report(args: &ReplayArgs, loaded: LoadedPlan) -> Result<Status, Error
     if loaded.is_hand_written {
         require_effects(&mut report);
     }
+    let gaps = Gaps::rule_on_replay(&mut report, loaded.is_hand_written);
 
     let invariant = report
         .violation
         .as_ref()
         .map(|found| found.rule.invariant());
     let has_failed = matches!(report.verdict, Verdict::Fail(_));
-    // A failing plan that has no file yet gets one, after its verdict is printed.
-    let (command, mut file) = if loaded.file.is_none() && has_failed {
+    // A failing plan that has no file yet gets one.
+    let saved = (loaded.file.is_none() && has_failed).then(|| {
         let path = dir.join(seed::file::name(&report.resolved, mutant));
+        files::attach(
+            &path,
+            &placed(seed::file::of_failure(&report, mutant), &path),
+        )
+    });
+    let (command, file) = match saved.flatten() {
         // The file includes the disk profile, so the command needs no `--profile`.
-        (cli::replay_command(&path, mutant_name), Some(path))
-    } else {
-        (same_command(args, &report.resolved), loaded.file.clone())
+        Some(path) => (cli::replay_command(&path, mutant_name), Some(path)),
+        None => (same_command(args, &report.resolved), loaded.file.clone()),
     };
     let run = runner.explain_report(report, command);
     let report = &run.report;
@@ -125,12 +132,7 @@ fn run_and_report(args: &ReplayArgs, loaded: LoadedPlan) -> Result<Status, Error
     // A bare plan has no description, and states no verdict.
     let expected = expected.filter(|verdict| *verdict != Verdict::Pass || !loaded.about.is_empty());
     print(&mut out, report, expected, &seconds(wall))?;
-    print_notes(&mut out, &loaded, mutant, report)?;
-    if loaded.file.is_none() {
-        file.take_if(|path| {
-            files::attach(path, &placed(seed::file::of_failure(report, mutant), path)).is_none()
-        });
-    }
+    print_notes(&mut out, &loaded, mutant, report, &gaps)?;
     if invariant.is_some() {
         let is_unsaved = has_failed && file.is_none();
         if !is_unsaved {
@@ -168,6 +170,7 @@ fn run_and_report(args: &ReplayArgs, loaded: LoadedPlan) -> Result<Status, Error
         findings: (report.programs().findings.iter())
             .map(JsonFinding::of)
             .collect(),
+        gaps,
     };
     json::write(json, &json_report);
     if args.cores.is_some() {
@@ -238,6 +241,8 @@ struct JsonReport<'a> {
     refusal: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     findings: Vec<JsonFinding<'a>>,
+    #[serde(skip_serializing_if = "Gaps::is_empty")]
+    gaps: Gaps,
 }
 
 #[derive(Serialize)]
@@ -266,6 +271,7 @@ fn print_notes(
     loaded: &LoadedPlan,
     mutant: Option<&MutantInfo>,
     report: &Outcome,
+    gaps: &Gaps,
 ) -> Result<(), Error> {
     if let Some(served) = served_in_words(&report.programs().served) {
         writeln!(out, "  served    {served}")?;
@@ -282,8 +288,8 @@ fn print_notes(
     for name in &report.programs().refused_calls {
         writeln!(out, "  refused   {name}")?;
     }
-    for warning in &report.programs().warnings {
-        writeln!(out, "  warning   {warning}")?;
+    for row in gaps.rows_of_replay() {
+        writeln!(out, "  {row}")?;
     }
     let verdicts = usize::from(report.violation.is_some());
     for finding in report.programs().findings.iter().skip(verdicts) {

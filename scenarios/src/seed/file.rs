@@ -142,7 +142,7 @@ pub fn of_failure(failed: &Outcome, mutant: Option<&MutantInfo>) -> StoredPlan {
 }
 
 /// The file name for a failure of this plan. There is one for each scenario, seed, profile and
-/// planted bug, so a rerun replaces its file.
+/// seeded bug. `files::write_new` adds a number if another plan has it.
 pub fn name(plan: &Plan, mutant: Option<&MutantInfo>) -> String {
     let Plan { scenario, seed, .. } = plan;
     let mut stem = format!("{scenario}-{seed:#x}");

@@ -1,11 +1,10 @@
 //! `afterimage keep` turns a failure into a regression test. It reruns the plan, shrinks it, and
 //! saves it as a seed file in the directory that `afterimage regress` runs.
 
-use std::io::{ErrorKind, Read, Write};
+use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 
 use afterimage_disk::numbers::plural;
-use afterimage_sim::__private::atomic::Replacement;
 use afterimage_sim::__private::{Plan, StoredPlan, plans};
 use afterimage_sim::plan::seed_file::Expectation;
 use afterimage_sim::run::RunOptions;
@@ -134,7 +133,8 @@ fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
         return Ok(Status::Ok);
     }
     let name = mutant.map_or(rule.name(), |mutant| mutant.name);
-    let path = save(&args.dir, name, &file)?;
+    let wanted = args.dir.join(format!("{name}-{}.toml", plan.scenario));
+    let path = files::write_new(&wanted, &placed(file, &wanted))?;
     let steps = plural(plan.steps.len() as u64, "step");
     writeln!(out, "{}: {steps}, {rule}: {detail}", path.display())?;
     if smallest.end == StopReason::Stopped {
@@ -179,24 +179,6 @@ fn find_duplicate(dir: &Path, file: &StoredPlan) -> Result<Option<PathBuf>, Erro
         }
     }
     Ok(None)
-}
-
-/// Never replaces a file, even if another `keep` chooses the same name at the same time.
-fn save(dir: &Path, name: &str, file: &StoredPlan) -> Result<PathBuf, Error> {
-    let scenario = &file.plan.scenario;
-    let names = (1..).map(|number| match number {
-        1 => dir.join(format!("{name}-{scenario}.toml")),
-        more => dir.join(format!("{name}-{scenario}-{more}.toml")),
-    });
-    for path in names.filter(|path| path.symlink_metadata().is_err()) {
-        let text = placed(file.clone(), &path).to_string();
-        match Replacement::of(&path, text.as_bytes()).and_then(Replacement::commit_new) {
-            Err(error) if error.kind() == ErrorKind::AlreadyExists && path.exists() => {}
-            Err(error) => return Err(Error::io("write", path)(error)),
-            Ok(()) => return Ok(path),
-        }
-    }
-    unreachable!("there are more numbers than files")
 }
 
 /// Parses the first `replay` command in a campaign's output that names a seed or an existing file.

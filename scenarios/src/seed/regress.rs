@@ -5,7 +5,7 @@ use std::io::Write;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
-use afterimage_cluster::__private::{ProgramOutcome, ProgramRunner};
+use afterimage_cluster::__private::ProgramRunner;
 use afterimage_disk::numbers::plural;
 use afterimage_sim::__private::{
     IdleStep, Outcome, Plan, Runner, StoredPlan, idle_steps, note_failure, on_nodes_of,
@@ -22,6 +22,7 @@ use crate::cli::{self, RegressArgs};
 use crate::clock::Stopwatch;
 use crate::cluster::stored::Images;
 use crate::error::Error;
+use crate::gaps::Gaps;
 use crate::interrupt::{self, Interruption};
 use crate::json;
 use crate::junit::{self, Junit};
@@ -84,7 +85,7 @@ pub fn regress(args: &RegressArgs) -> Result<Status, Error> {
             }
             report.passed += u64::from(missed.is_empty());
             let mut text = result_of_file(case, &missed, &idle);
-            text.extend(replayed.warnings.iter().map(|it| format!("\n     {it}")));
+            text.extend(replayed.gaps.iter().map(|it| format!("\n     {it}")));
             add_file(&mut junit, case.path, &missed, &text);
             report.idle_steps.append(&mut idle);
             report.failures.append(&mut missed);
@@ -180,7 +181,7 @@ pub(super) struct Replayed {
     pub missed: Vec<String>,
     pub is_refused: bool,
     idle: Vec<IdleStep>,
-    warnings: Vec<String>,
+    gaps: Vec<String>,
 }
 
 pub(super) fn verdict_of(
@@ -209,16 +210,18 @@ pub(super) fn verdict_of(
     // more rules and another timing, so its faults may miss them.
     let bug = (file.file.expect.iter()).find_map(|it| mutants::find(it.mutant.as_deref()?));
     let is_vacuous = ran.verdict == Verdict::Vacuous && ran.violation.is_none();
-    let report = match (mutant, expected, bug) {
+    let mut report = match (mutant, expected, bug) {
         (None, Verdict::Pass, Some(bug)) if is_vacuous => run(&on_nodes_of(plan, bug)),
         _ => ran,
     };
+    let gaps = Gaps::rule_on_replay(&mut report, file.is_hand_written);
     let missed = missed_points(&file.file.reaches, &report);
     let must_be_outside = file.file.reaches.iter().any(|it| it == "unnoticed-loss");
     let got = match report.verdict {
         _ if let Some(refusal) = &report.refusal => {
             format!("no verdict, since {}", refusal.with_log())
         }
+        _ if let Some(gap) = gaps.blind().next() => format!("no verdict, since {}", gap.text),
         Verdict::Pass if mutant.is_none() && !missed.is_empty() => Verdict::Vacuous.to_string(),
         Verdict::Vacuous if must_be_outside => match report.outside_fault_model {
             Some(_) => Verdict::Vacuous.to_string(),
@@ -234,9 +237,9 @@ pub(super) fn verdict_of(
     Replayed {
         got,
         missed,
-        is_refused: report.refusal.is_some(),
+        is_refused: report.refusal.is_some() || gaps.blind().next().is_some(),
         idle: idle_steps(&report),
-        warnings: report.programs().warnings.clone(),
+        gaps: gaps.rows_of_replay().collect(),
     }
 }
 

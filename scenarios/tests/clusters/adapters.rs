@@ -56,7 +56,7 @@ fn each_model_passes_a_correct_store_and_finds_a_lost_write() {
     ] {
         shell.put_cluster(&store(model, operations, ""), CUT);
         let text = shell.prints(&format!("{REPLAY} --history h"), 0, &[]);
-        assert!(!text.contains("warning"), "{text}");
+        assert!(!super::has_gap(&text), "{text}");
         let history = shell.read("h");
         for f in operations.split(", ") {
             let start = format!(r#""f":{}"#, f.replace('\'', "\""));
@@ -149,11 +149,12 @@ fn a_cluster_of_adapters_must_take_writes_and_final_reads_again() {
         toy_set("").replace("count = 1", "count = 2") + &proxy
     };
     let kill = "s1 @950 kill n2 down=10";
-    assert!(
-        !shell
-            .replays(&with_proxy("", ""), kill, 0, &[])
-            .contains("warning")
-    );
+    assert!(!super::has_gap(&shell.replays(
+        &with_proxy("", ""),
+        kill,
+        0,
+        &[]
+    )));
     shell.replays(&with_proxy("serves-once", ""), kill, 1, &fails);
     shell.replays(
         &with_proxy("serves-once", "serves = 'as-leader'"),
@@ -261,12 +262,59 @@ fn a_file_with_adapters_is_checked() {
     }
 }
 
+/// A node that passes each request on to n1. After its restart, it refuses those that its argument selects.
+const FORWARDING: &str = r#"
+import json, os, socket, sys, time
+is_restart = os.path.exists("/data/started")
+open("/data/started", "w").close()
+time.sleep(0 if is_restart else 0.5)
+listener = socket.create_server(("", 7000))
+while True:
+    with listener.accept()[0] as client, socket.create_connection(("n1", 7000)) as n1:
+        answers = n1.makefile("rb")
+        for line in client.makefile("rb"):
+            f, *args = json.loads(line)
+            if is_restart and eval(sys.argv[1]):
+                break
+            n1.sendall(line)
+            client.sendall(answers.readline())
+"#;
+
+#[test]
+fn a_node_that_serves_must_answer_for_all_of_its_old_data() {
+    let shell = require!(with_python());
+    shell.put("forward.py", FORWARDING);
+    for (model, operations, refused, status) in [
+        ("'register'", "'read', 'write'", "False", 0),
+        (
+            "'register'",
+            "'read', 'write'",
+            "f == 'read' and args[0] == 'k1'",
+            1,
+        ),
+        ("'set'", "'add'", "False", 0),
+        ("'set'", "'add'", "f == 'read'", 1),
+    ] {
+        let command = format!("['/usr/bin/python3', '-S', 'forward.py', \"{refused}\"]");
+        let file = store(model, operations, "") + &format!("[[node]]\ncommand = {command}");
+        shell.put_cluster(&file, "s1 @2500 kill n2 down=10");
+        shell.sh("sed -i s/ms=1000/ms=3000/ a.plan", 0);
+        let text = shell.prints(REPLAY, status, &[]);
+        assert_eq!(
+            text.contains("read through n2 has not"),
+            status == 1,
+            "{text}"
+        );
+        assert!(!super::has_gap(&text), "{text}");
+    }
+}
+
 #[test]
 fn an_adapter_may_begin_with_a_byte_order_mark() {
     let shell = require!(with_python());
     let marked = r#"'printf "\357\273\277"; BUG= exec /usr"#;
     let file = toy_set("").replace("'BUG= exec /usr", marked);
-    assert!(!shell.replays(&file, KILL, 0, &[]).contains("warning"));
+    assert!(!super::has_gap(&shell.replays(&file, KILL, 0, &[])));
 }
 
 #[test]

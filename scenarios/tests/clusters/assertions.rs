@@ -108,11 +108,11 @@ fn a_file_without_a_model_proves_nothing_without_assertions() {
         3,
         &[expected],
     );
-    let warning = "no assertion that can fail was evaluated";
-    for (kind, warns) in [("always", false), ("sometimes", true)] {
+    let gap = "no assertion that can fail was evaluated";
+    for (kind, status) in [("always", 0), ("sometimes", 3)] {
         let command = always(true).replace("always", kind) + "; sleep 100";
-        let text = shell.replays(&without_model(&command), KILL, 0, &[]);
-        assert_eq!(text.contains(warning), warns, "{text}");
+        let text = shell.replays(&without_model(&command), KILL, status, &[]);
+        assert_eq!(text.contains(gap), status == 3, "{text}");
     }
 }
 
@@ -140,15 +140,19 @@ fn a_file_without_a_model_refuses_a_history() {
 }
 
 #[test]
-fn a_program_that_buffers_its_assertions_gets_a_warning() {
+fn a_program_that_buffers_its_assertions_is_a_blind_gap() {
     let shell = require!(toy());
     let open = "exec 3> $ANTITHESIS_SDK_LOCAL_OUTPUT";
-    for (written, warns) in [("", true), ("{}\\n{", true), ("{}\\n", false)] {
+    for (written, status) in [("", 3), ("{}\\n{", 3), ("{}\\n", 0)] {
         let command = format!(
             "{}; {open}; printf '{written}' >&3; sleep 999",
             always(true)
         );
-        let text = shell.replays(&without_model(&command), "", 0, &[]);
-        assert_eq!(text.contains("flushed its assertions"), warns, "{text}");
+        let text = shell.replays(&without_model(&command), "", status, &[]);
+        assert_eq!(
+            text.contains("flushed its assertions"),
+            status == 3,
+            "{text}"
+        );
     }
 }

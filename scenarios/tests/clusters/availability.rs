@@ -53,20 +53,28 @@ fn generated_plans_outlast_the_limit() {
 }
 
 #[test]
-fn a_run_warns_unless_a_write_succeeds_late_in_a_long_fault() {
+fn only_a_write_late_in_a_long_fault_tests_the_limit() {
     let shell = require!(toy());
     let file = needing_n2("available_within = '1s'");
-    for (fault, warns) in [
-        ("kill n3 down=500", true),
-        ("kill n3 down=1500", false),
+    for (fault, status, row) in [
+        (
+            "kill n3 down=500",
+            0,
+            "sampled no write succeeded in a fault",
+        ),
+        ("kill n3 down=1500", 0, ""),
         // Nothing is served during this fault, but it ends before a further operation has failed.
-        ("pause n2 for=1150", true),
+        ("pause n2 for=1150", 3, "blind an outage outlasted"),
     ] {
         shell.put_cluster(&file, &format!("s1 @100 {fault}"));
         let plan = shell.read("a.plan").replace("ms=1000", "ms=2000");
         shell.put("a.plan", &plan);
-        let text = shell.prints(REPLAY, 0, &[]);
-        assert_eq!(text.contains("limit was not tested"), warns, "{text}");
+        let text = shell.prints(REPLAY, status, &[row]);
+        assert_eq!(
+            text.contains("`available_within`"),
+            !row.is_empty(),
+            "{text}"
+        );
     }
 }
 
@@ -78,8 +86,8 @@ fn an_outage_is_reported_whichever_node_the_client_has_asked() {
     for (down_ms, is_reported) in [(1800, true), (500, false)] {
         shell.put_cluster(&file, &format!("s1 @100 kill n1 down={down_ms}"));
         shell.sh("sed -i s/ms=1000/ms=2000/ a.plan", 0);
-        let text = shell.prints(REPLAY, 0, &[]);
-        let warns = text.contains("warning   majority-writes: no write has succeeded");
-        assert_eq!(warns, is_reported, "{text}");
+        let text = shell.prints(REPLAY, 3, &["n3 has never served"]);
+        let has_row = text.contains("note      majority-writes: no write has succeeded");
+        assert_eq!(has_row, is_reported, "{text}");
     }
 }

@@ -147,14 +147,14 @@ fn power_cuts_prove_nothing_without_data() {
     // Only the last write is read, so nobody notices the loss.
     let file = cluster_file("register", 1, "never-reads").replacen("never-reads", "no-disk", 1)
         + "[final]\ncommand = 'BUG=last ./toy final read 10.0.0.1'";
-    for (fault, status) in [("kill", 0), ("power-cut", 3)] {
+    for (fault, needs_disk) in [("kill", false), ("power-cut", true)] {
         shell.put("toy.toml", &format!("faults = ['{fault}']\n{file}"));
         let text = shell.prints(
             "cluster toy.toml --first-seed 0 --seeds 1",
-            status,
-            &["1 passed"],
+            3,
+            &["1 passed", "blind no value from before a node"],
         );
-        assert_eq!(text.contains("no data to lose"), status == 3, "{text}");
+        assert_eq!(text.contains("no data to lose"), needs_disk, "{text}");
     }
 }
 

@@ -314,15 +314,16 @@ fn a_run_waits_a_while_for_the_written_keys_to_be_read() {
     let shell = require!(toy());
     for (bug, status, expected) in [
         ("rereads", 1, "key \"1\": cannot be ordered"),
-        ("moves-on", 0, "written keys were not read"),
+        ("moves-on", 3, "written keys were not read"),
     ] {
         shell.replays(&cluster_file("register", 1, bug), KILL, status, &[expected]);
     }
-    assert!(
-        !shell
-            .replays(&cluster_file("register", 1, ""), KILL, 0, &[])
-            .contains("warning")
-    );
+    assert!(!super::has_gap(&shell.replays(
+        &cluster_file("register", 1, ""),
+        KILL,
+        0,
+        &[]
+    )));
 }
 
 #[test]
@@ -397,7 +398,7 @@ fn a_restarted_node_may_stay_silent_only_if_nobody_asks_it() {
         (&asked_once, 99, 0, "a node has sent nothing"),
     ] {
         let second = format!(
-            "[[node]]\ncommand = 'test -e /data/log && sleep {seconds}; BUG= ./toy server'"
+            "[[node]]\ncommand = 'test -e /data/log && sleep {seconds}; BUG= ./toy server'\nserves = 'never'"
         );
         shell.replays(
             &(file.replace("'5s'", "'12s'") + &second),
@@ -409,7 +410,7 @@ fn a_restarted_node_may_stay_silent_only_if_nobody_asks_it() {
 }
 
 #[test]
-fn a_loss_that_a_dequeue_may_explain_is_a_warning() {
+fn a_loss_that_a_dequeue_may_explain_is_a_blind_gap() {
     let shell = require!(toy());
     shell.put(
         "lines",
@@ -420,7 +421,8 @@ fn a_loss_that_a_dequeue_may_explain_is_a_warning() {
             r#"["./toy", "client", "enqueue"]"#,
             "'cat lines; ./toy client enqueue'",
         );
-        let text = shell.replays(&file, CUT, 0, &[]);
+        let status = if bug.is_empty() { 0 } else { 3 };
+        let text = shell.replays(&file, CUT, status, &[]);
         assert_eq!(text.contains("may hide a loss"), !bug.is_empty(), "{text}");
     }
 }

@@ -94,9 +94,10 @@ fn the_cores_are_of_the_latest_start_and_do_not_change_the_run() {
     };
     let early = format!("{REPLAY} --until 0.3s --cores early");
     shell.prints(&early, 3, &["# n1, signal: 6", "# n1, running"]);
-    let whole = shell.prints(&format!("{REPLAY} --cores late"), 0, &["# n1, running"]);
+    // The early crash is a blind gap.
+    let whole = shell.prints(&format!("{REPLAY} --cores late"), 3, &["# n1, running"]);
     assert_eq!(fs::read_dir(shell.path("late")).unwrap().count(), 1);
-    assert_eq!(digest(&whole), digest(&shell.prints(REPLAY, 0, &[])));
+    assert_eq!(digest(&whole), digest(&shell.prints(REPLAY, 3, &[])));
 }
 
 #[test]

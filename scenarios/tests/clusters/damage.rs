@@ -45,7 +45,7 @@ fn a_damaged_node_may_exit_hang_or_refuse_its_clients() {
         let file = with_proxies(on_damage);
         let text = shell.damages(&file, ROT, 0, &[]);
         assert_eq!(text.contains("did not come back"), warns, "{text}");
-        assert_eq!(text.contains("warning"), warns, "{text}");
+        assert_eq!(super::has_gap(&text), warns, "{text}");
         // Now n2 spoils its own file, and the damage is elsewhere.
         let file = file.replace(PROXY, &format!("echo > /data/sum; {PROXY}"));
         let steps = "s1 @950 rot n3 file=sum\ns2 @950 kill n2";

@@ -31,11 +31,35 @@ fn an_injected_error_excuses_only_an_orderly_exit_and_the_report_shows_it() {
         shell.prints(REPLAY, status, expected)
     };
     let orderly = format!("excused {exit} (exit status: 7), {words}");
-    assert!(!ends("", 0, &[&orderly]).contains("warning"));
-    let abort = format!("warning {exit} (signal: 6 (SIGABRT)");
+    assert!(!super::has_gap(&ends("", 0, &[&orderly])));
+    let abort = format!("note {exit} (signal: 6 (SIGABRT)");
     ends("aborts", 0, &[&abort, words]);
     ends("segfaults", 1, &["fail(node-stays-up)", "SIGSEGV"]);
+    ends("strays", 1, &["fail(node-stays-up)", "SIGBUS"]);
     ends("divides", 1, &["fail(node-stays-up)", "SIGFPE"]);
+}
+
+#[test]
+fn no_error_excuses_corrupt_memory_wherever_its_report_goes() {
+    let shell = require!(toy());
+    let expected = [
+        "fail(node-stays-up)",
+        "memory is corrupt: free(): double free",
+    ];
+    for command in [
+        "exec ./toy server",
+        "exec ./toy server 2>/dev/null",
+        "exec ./toy server 2>>/tmp/errors",
+        "./toy server 2>&1 | cat >/dev/null; exit 1",
+    ] {
+        shell.replays(&with_server("frees-twice", command), ERROR, 1, &expected);
+        shell.replays(
+            &with_server("aborts", command),
+            ERROR,
+            0,
+            &["injected I/O error"],
+        );
+    }
 }
 
 #[test]
@@ -111,7 +135,7 @@ fn each_report_of_a_campaign_has_the_excused_findings() {
             .unwrap()
             .contains("| fatal: cannot")
     );
-    assert!(shell.read("whole.xml").contains("warning: node-"));
+    assert!(shell.read("whole.xml").contains("note: node-"));
     for k in 0..2 {
         let part = format!("{campaign} --shard {k}/2 --json {k}.json --deny-warnings");
         shell.script(&format!("afterimage {part}"));

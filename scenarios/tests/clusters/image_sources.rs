@@ -196,11 +196,17 @@ fn a_seed_file_replays_the_image_with_its_digest_and_a_regression_test_takes_the
     );
     let text = colleague.sh("afterimage regress --trust-cluster || true", 0);
     assert!(
-        text.contains("changed since the file was written: image app") && text.contains("pass"),
+        text.contains("changed since the file was written: image app")
+            && text.contains("got no verdict, since the file has no `model`"),
         "{text}"
     );
     colleague.sh("rm -r cache; umoci rm --image images:old", 0);
-    assert!(colleague.with_mocks(replay, 0).contains("may differ"));
+    // The present image starts again, and nothing checks its data.
+    let text = colleague.with_mocks(replay, 3);
+    assert!(
+        text.contains("may differ") && text.contains("has no `model`"),
+        "{text}"
+    );
     let text = colleague.with_mocks("replay seeds/a.toml", 2);
     assert!(
         text.contains("--trust-cluster") && text.contains("image=app"),

@@ -49,11 +49,11 @@ impl Shell {
         );
     }
 
-    /// The lines that the programs print after `>`, in a run that passes.
+    /// The lines that the programs print after `>`, in a run that comes to its end.
     #[track_caller]
     pub fn printed(&self, file: &str, steps: &str) -> Vec<String> {
         self.put_cluster(file, steps);
-        let trace = self.text(&format!("{REPLAY} --trace"), 0);
+        let trace = self.runs_to_its_end(&format!("{REPLAY} --trace"));
         let lines = trace.lines().filter(|line| line.contains(" log "));
         lines
             .filter_map(|line| Some(line.split_once('>')?.1.trim().to_owned()))
@@ -175,10 +175,10 @@ fn an_entrypoint_can_change_its_user_with_setpriv_or_chroot() {
 }
 
 #[test]
-fn a_variable_that_diverts_the_assertions_gets_a_warning() {
+fn a_variable_that_diverts_the_assertions_is_a_blind_gap() {
     let shell = require!(with_base_image());
     let tables = node("base", "true") + "env.ANTITHESIS_OUTPUT_DIR = '/tmp'";
-    shell.replays(&file(&tables), "", 0, &["assertions may not be read"]);
+    shell.replays(&file(&tables), "", 3, &["assertions are not read"]);
 }
 
 #[test]
@@ -202,7 +202,7 @@ fn faults_hit_each_volume_and_the_summary_names_what_else_was_written() {
     );
     shell.prints(
         REPLAY,
-        0,
+        3,
         &["so not tested: the nodes' files in /opt/old, /var "],
     );
     assert!(
@@ -215,7 +215,7 @@ fn faults_hit_each_volume_and_the_summary_names_what_else_was_written() {
     assert_eq!(shell.printed(&reader, cut), ["seed", "seed"]);
 
     shell.put("toy.toml", &format!("faults = []\n{tables}"));
-    let report = shell.json("cluster toy.toml --seeds 1", 0);
+    let report = shell.json("cluster toy.toml --seeds 1", 3);
     assert_eq!(report["programs"]["written_outside"]["/var"], 1, "{report}");
     shell.put_cluster(&file(&node("app", "touch /a/only")), "");
     assert!(!shell.text(REPLAY, 0).contains("outside"));
@@ -257,7 +257,7 @@ fn an_image_keeps_its_files_while_the_node_runs_another() {
         "s1 @100 act n1 name=tool",
     );
     shell.sh("sed -i 's/plan 1/plan 4/' a.plan", 0);
-    shell.prints(&format!("{REPLAY} --trace"), 0, &["> kept"]);
+    shell.prints(&format!("{REPLAY} --trace"), 3, &["> kept"]);
 }
 
 #[test]
@@ -284,7 +284,7 @@ fn an_upgrade_and_an_action_can_have_images_of_their_own() {
     let steps = "s1 @100 act any name=same\ns2 @200 act any name=other\ns3 @500 upgrade n1";
     shell.put_cluster(&file(&tables), steps);
     shell.sh("sed -i 's/plan 1/plan 4/' a.plan", 0);
-    let trace = shell.text(&format!("{REPLAY} --trace"), 0);
+    let trace = shell.runs_to_its_end(&format!("{REPLAY} --trace"));
     for line in ["> v1\n", "> same v1\n", "> other tool\n", "> v2 v1\n"] {
         assert!(trace.contains(line), "{line}: {trace}");
     }

@@ -16,6 +16,7 @@ mod damage;
 mod evidence;
 mod files;
 mod findings;
+mod gaps;
 mod harshness;
 mod host;
 mod image_sources;
@@ -90,6 +91,13 @@ fn cluster_file(model: &str, nodes: u32, bug: &str) -> String {
         + &table("[final]", &format!("final {read} 10.0.0.{nodes}"))
 }
 
+/// Whether the output has a row about something that was left untested.
+fn has_gap(text: &str) -> bool {
+    let names = ["  blind  ", "  sampled  ", "  note  "];
+    text.lines()
+        .any(|line| names.iter().any(|name| line.starts_with(name)))
+}
+
 /// Cuts the power as soon as a client has the acknowledgement of a write.
 const CUT: &str = "s1 @300 await any until=commits\ns2 @300 crash any keep=none down=50";
 const KILL: &str = "s1 @300 kill n1 down=50";
@@ -111,6 +119,18 @@ impl Shell {
     fn replays(&self, file: &str, steps: &str, status: i32, expected: &[&str]) -> String {
         self.put_cluster(file, steps);
         self.prints(REPLAY, status, expected)
+    }
+
+    /// For tests of the machines themselves: the run must pass, or else lack only a workload.
+    #[track_caller]
+    fn runs_to_its_end(&self, line: &str) -> String {
+        let output = self.run(line);
+        let text = String::from_utf8_lossy(&output.stdout).into_owned();
+        let is_blind = text.contains("  blind     the file has no `model`");
+        let status = if is_blind { 3 } else { 0 };
+        assert_eq!(output.status.code(), Some(status), "{line}: {output:?}");
+        assert!(!text.contains(" had no effect"), "{text}");
+        text
     }
 
     #[track_caller]

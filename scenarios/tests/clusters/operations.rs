@@ -135,7 +135,7 @@ fn only_the_target_may_exit_and_only_during_its_removal() {
     let remove = "s1 @900 act n2 name=a";
     let file = with_members(&shell, &format!("{allowed}, 'stop'"));
     let trace = shell.traces(&file, remove, 0, &["too many numbers"]);
-    assert!(!trace.contains("warning"), "{trace}");
+    assert!(!super::has_gap(&trace), "{trace}");
     let harmless = "{ command = 'true', may_exit = true }, 'stop'";
     let wait = "{ command = 'sleep 1; ./toy final read {address}' }";
     for (steps, node) in [
@@ -157,7 +157,7 @@ fn a_spare_runs_only_between_its_addition_and_its_removal() {
         + &action("add", "target = 'spare'\nsteps = ['start']")
         + &action("remove", "steps = ['stop']");
     let text = shell.replays(&file, KILL, 0, &[", n2 0"]);
-    assert!(!text.contains("warning"), "{text}");
+    assert!(!super::has_gap(&text), "{text}");
     let add = "s1 @100 act any name=add";
     let text = shell.replays(&file, add, 0, &["served n1"]);
     assert!(!text.contains(", n2 0"), "{text}");

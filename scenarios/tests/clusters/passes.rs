@@ -15,15 +15,15 @@ fn each_node_must_serve_again() {
     let shell = require!(toy());
     let kill = "s1 @950 kill n2 down=10";
     let text = shell.replays(&with_proxy("", ""), kill, 0, &["served n1 ", ", n2 "]);
-    assert!(!text.contains("warning"), "{text}");
+    assert!(!super::has_gap(&text), "{text}");
     let expected = ["fail(serves-again)", "no write through n2 has succeeded"];
     shell.replays(&with_proxy("serves-once", ""), kill, 1, &expected);
     let exempt = with_proxy("serves-once", "serves = 'as-leader'");
-    assert!(!shell.replays(&exempt, kill, 0, &[]).contains("warning"));
+    assert!(!super::has_gap(&shell.replays(&exempt, kill, 0, &[])));
     // So early, n2 may have been a leader that n1 has replaced.
     let early = "s1 @150 kill n2 down=10";
-    let warning = "warning n2 has not served a write since the faults";
-    shell.replays(&with_proxy("serves-once", ""), early, 0, &[warning]);
+    let gap = "blind n2 has served no read since the faults";
+    shell.replays(&with_proxy("serves-once", ""), early, 3, &[gap]);
 }
 
 #[test]
@@ -52,13 +52,13 @@ fn a_node_at_which_an_operation_hangs_does_not_serve() {
 }
 
 #[test]
-fn a_node_that_never_serves_gets_a_warning_unless_the_file_says_so() {
+fn a_node_that_never_serves_is_a_blind_gap_unless_the_file_says_so() {
     let shell = require!(toy());
-    for (keys, warns) in [("", true), ("serves = 'never'", false)] {
+    for (keys, status) in [("", 3), ("serves = 'never'", 0)] {
         let file = format!("faults = ['clock']\n{}", with_proxy("never-serves", keys));
         shell.put("toy.toml", &file);
-        let text = shell.prints("cluster toy.toml --seeds 1 --json r", 0, &[", n2 0"]);
-        assert_eq!(text.contains("n2 has never served"), warns, "{text}");
+        let text = shell.prints("cluster toy.toml --seeds 1 --json r", status, &[", n2 0"]);
+        assert_eq!(text.contains("n2 has never served"), status == 3, "{text}");
         let report: serde_json::Value = shell.read("r").parse().unwrap();
         assert_eq!(report["programs"]["served"]["n1"], report["client_ops"]);
     }
@@ -97,7 +97,7 @@ fn a_run_without_faults_says_whether_the_system_works() {
 }
 
 #[test]
-fn a_cluster_that_was_mostly_down_gets_a_warning() {
+fn a_cluster_that_was_mostly_down_passes_as_sampled() {
     let shell = require!(toy());
     for (down_ms, warns) in [(25_000, false), (31_000, true)] {
         shell.put_cluster(
@@ -111,7 +111,7 @@ fn a_cluster_that_was_mostly_down_gets_a_warning() {
 }
 
 #[test]
-fn a_misspelt_placeholder_gets_a_warning() {
+fn a_misspelt_placeholder_gets_a_note() {
     let file = cluster_file("set", 1, "{adress}");
     let warning = "toy.toml: line 7: `{adress}` stays as it is";
     require!(toy()).replays(&file, KILL, 0, &[warning]);

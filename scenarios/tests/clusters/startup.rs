@@ -56,7 +56,7 @@ fn machines_start_in_their_order_and_the_faults_wait_for_the_last() {
         "node store",
     ];
     assert_eq!(lines, expected);
-    shell.prints(REPLAY, 0, &["machines n1 is db1, h1 is store"]);
+    shell.prints(REPLAY, 3, &["machines n1 is db1, h1 is store"]);
 }
 
 #[test]
@@ -120,7 +120,8 @@ fn a_node_must_be_healthy_again_after_the_faults_unless_it_is_exempt() {
         1,
         &["fail(serves-again)", "the `health` of n1 has not succeeded"],
     );
-    shell.replays(&(tables + "serves = 'as-leader'"), KILL, 0, &[]);
+    shell.put_cluster(&(tables + "serves = 'as-leader'"), KILL);
+    shell.runs_to_its_end(REPLAY);
 }
 
 #[test]
@@ -139,7 +140,7 @@ fn a_helper_stays_with_the_larger_side_and_takes_faults_only_on_request() {
     let plan = |nodes: u32, step: &str| {
         format!("plan 4\nscenario toy\ncluster nodes={nodes} duration_ms=4000\ns1 @0 {step}")
     };
-    let trace = || shell.text(&format!("{REPLAY} --trace"), 0);
+    let trace = || shell.runs_to_its_end(&format!("{REPLAY} --trace"));
     shell.put("toy.toml", &file(&(nodes.clone() + &helper(""))));
     for alone in ["n1", "n2", "n3"] {
         shell.put("a.plan", &plan(3, &format!("partition {alone} for=3000")));

@@ -68,7 +68,7 @@ fn a_template_finds_a_missing_sync_and_passes_the_correct_server() {
         0,
         &["2 passed", "reached 3 of the programs' 3 assertions"],
     );
-    assert!(!text.contains("warning"), "{text}");
+    assert!(!super::has_gap(&text), "{text}");
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn a_command_that_fails_hangs_or_cannot_run_is_never_a_silent_pass() {
     );
     replays(
         &[driver, ("final_check", "false")],
-        0,
+        3,
         &["final_check is no test command: its name has none of the prefixes"],
     );
     replays(
@@ -146,6 +146,38 @@ fn a_command_that_fails_hangs_or_cannot_run_is_never_a_silent_pass() {
     shell.replays(&ending, "", 3, &["so its test commands can't run"]);
     shell.put_cluster(&format!("templates = ['mian']\n{failing}"), "");
     shell.refuses(REPLAY, "`templates` names mian");
+}
+
+#[test]
+fn the_end_is_checked_after_anytime_commands_alone() {
+    let shell = require!(with_base_image());
+    let work = ("anytime_ask", "echo | timeout 1 nc n1 80; true");
+    for name in ["finally_check", "eventually_check"] {
+        for (script, status) in [("false", 1), ("true", 0)] {
+            let file = harness(&shell, "", &[work, (name, script)]);
+            let text = shell.replays(&file, super::KILL, status, &[]);
+            assert_eq!(
+                text.contains(&format!("{name} has failed")),
+                status == 1,
+                "{text}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_final_command_that_a_kill_prevents_is_a_blind_gap() {
+    let shell = require!(with_base_image());
+    harness(
+        &shell,
+        "",
+        &[("anytime_wait", "sleep 2"), ("finally_check", "true")],
+    );
+    let mount = "mounts.'/opt/antithesis/test/v1' = 'test'";
+    let file = file(&(super::images::node("base", "true") + mount));
+    let gap = "blind no `eventually_` or `finally_` command of the template main";
+    shell.replays(&file, super::KILL, 3, &[gap]);
+    shell.replays(&file, "s1 @300 pause n1 for=2500", 0, &["reached 2 of"]);
 }
 
 #[test]

@@ -29,7 +29,10 @@ static void must(int holds, const char *what) {
     if (getenv("FOR")) sleep(atoi(getenv("FOR")));
     if (has("segfaults")) raise(SIGSEGV);
     if (has("divides")) raise(SIGFPE);
+    if (has("strays")) raise(SIGBUS);
     if (has("aborts")) abort();
+    void *volatile block = malloc(4);
+    if (has("frees-twice")) free(block), free(block);
     exit(7);
 }
 
@@ -173,6 +176,12 @@ int main(int argc, char **argv) {
         const char *host = argc > 3 && number % 2 ? argv[3] : "10.0.0.1";
         must(operate(host, argv[2], number) || !has("gives-up"), "no answer");
         if (has("rereads") && number == 30) key = 1;
+        // Each read directly follows a successful write.
+        if (has("covers-up")) {
+            if (operate(host, argv[2], ++number)) operate(host, "read", LAST);
+            usleep(100000);
+            continue;
+        }
         do usleep(100000);
         while (!strcmp(argv[2], "write") && !has("never-reads") && !operate("10.0.0.1", "read", LAST));
     }

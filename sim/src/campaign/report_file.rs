@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::Campaign;
 use super::outcome::test_name;
 use crate::explain::Explained;
-use crate::model::user_files::atomic::Replacement;
+use crate::model::user_files::atomic::write_new;
 
 /// Returns the file's path, or why it could not be written.
 pub(super) fn write(campaign: &Campaign, run: &Explained) -> Result<PathBuf, String> {
@@ -21,11 +21,8 @@ pub(super) fn write(campaign: &Campaign, run: &Explained) -> Result<PathBuf, Str
 
     let dir = campaign.report_dir.clone().unwrap_or_else(default_dir);
     let path = dir.join(name + ".html");
-    match Replacement::of(&path, run.html(&run.document()).as_bytes()).and_then(Replacement::commit)
-    {
-        Ok(()) => Ok(path),
-        Err(error) => Err(format!("cannot write {}: {error}", path.display())),
-    }
+    write_new(&path, run.html(&run.document()).as_bytes())
+        .map_err(|error| format!("cannot write {}: {error}", path.display()))
 }
 
 /// A test runs in its package's directory, which in a workspace does not hold `target`. So the

@@ -95,8 +95,10 @@ fn each_schedule_keeps_the_documented_rules_and_each_allowed_pair_occurs() {
             assert_eq!(count(&[First]), usize::from(kinds.contains(&First)));
             assert_eq!(count(&[Parallel, Serial, Singleton]) > 0, has_driver);
             assert!(count(&[Singleton]) == 0 || count(&[Parallel, Serial, Singleton]) == 1);
-            assert!(count(&[Eventually, Finally]) <= usize::from(has_driver));
-            if has_driver && kinds.contains(&Eventually) {
+            let has_work = has_driver || kinds.contains(&Anytime);
+            assert!(count(&[Eventually, Finally]) <= usize::from(has_work));
+            let allows_finally = kinds.contains(&Finally) && spans.iter().all(|it| !it.is_killed);
+            if has_work && (kinds.contains(&Eventually) || allows_finally) {
                 assert_eq!(count(&[Eventually, Finally]), 1);
             }
             assert!(count(&[Finally]) == 0 || spans.iter().all(|it| !it.is_killed));

@@ -12,6 +12,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::files::Opened;
 use super::{Handled, SUCCESS, require};
+use crate::interface::Event;
 use crate::kernel::{Kernel, State};
 use crate::memory::{Buffer, Memory};
 
@@ -67,7 +68,23 @@ impl Kernel<'_> {
         self.real(number, args).map(State::Returns)
     }
 
+    /// A server may send its standard error to a file, where the simulator would not see it.
+    fn copy_diagnostic(&mut self, call: Call) -> Option<()> {
+        const BYTES_MAX: u64 = 200;
+        let buffers = self.memory().buffers(call.args[1], call.args[2]).ok()?;
+        let length: u64 = buffers.iter().map(|[_, len]| *len.min(&BYTES_MAX)).sum();
+        let mut bytes = vec![0; length.min(BYTES_MAX) as usize];
+        self.memory().gather(&buffers, &mut bytes).ok()?;
+        let text = String::from_utf8_lossy(&bytes).into_owned();
+        self.hardware.events.push(Event::Diagnostic(text));
+        Some(())
+    }
+
     pub(super) fn write(&mut self, call: Call) -> Handled {
+        if call.number == SYS_writev && call.args[0] == 2 && self.process().job.is_none() {
+            // The write itself reports any bad argument.
+            self.copy_diagnostic(call);
+        }
         if let Some(handled) = self.object_call(call) {
             return handled;
         }

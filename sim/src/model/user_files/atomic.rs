@@ -76,6 +76,38 @@ impl Replacement {
     }
 }
 
+/// Writes a file whose name no user has chosen, and returns its path. If a different file has that
+/// name, the new one gets a number, as in `NAME-2.toml`. A file with the same bytes is used again.
+pub fn write_new(wanted: &Path, bytes: &[u8]) -> io::Result<PathBuf> {
+    let mut path = wanted.to_owned();
+    let mut number = 1;
+    while !claim(&path, bytes)? {
+        number += 1;
+        let mut name = wanted.file_stem().unwrap_or_default().to_owned();
+        name.push(format!("-{number}"));
+        path = wanted.with_file_name(name);
+        path.add_extension(wanted.extension().unwrap_or_default());
+    }
+    Ok(path)
+}
+
+/// Whether the file now has these bytes. No file is replaced, even if two processes choose one name at once.
+fn claim(path: &Path, bytes: &[u8]) -> io::Result<bool> {
+    if path.symlink_metadata().is_err() {
+        match Replacement::of(path, bytes).and_then(Replacement::commit_new) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists && path.exists() => {}
+            written => return written.map(|()| true),
+        }
+    }
+    // Reading a pipe could block. A file that can't be read is taken for a different one.
+    let may_be_same = |file: fs::Metadata| file.is_file() && file.len() == bytes.len() as u64;
+    if !path.metadata().is_ok_and(may_be_same) || !fs::read(path).is_ok_and(|old| old == bytes) {
+        return Ok(false);
+    }
+    // Its writer may have been killed before this sync.
+    sync_dir(parent_of(path)).map(|()| true)
+}
+
 /// The path, and then the target of each symbolic link on the way. The last one need not exist.
 pub fn links_from(path: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     let follow = |link: &PathBuf| Some(parent_of(link).join(fs::read_link(link).ok()?));

@@ -1,0 +1,89 @@
+//! Collects what a run has left untested, and what it has tested. `model/gaps.rs` has their classes.
+
+use afterimage_history::__private::Operations;
+use afterimage_sim::__private::Action;
+
+use super::ProgramRun;
+use crate::model::{GapKind, GuestRole, RunGaps};
+
+/// A shorter run may be a single failover.
+const SPARSE_FROM_S: u64 = 30;
+
+impl ProgramRun {
+    /// Call this after the machines are stopped, which shows the assertions that they had not flushed.
+    pub(super) fn final_gaps(&self) -> RunGaps {
+        let mut gaps = self.gaps.clone();
+        if !self.world.is_finished {
+            return gaps;
+        }
+        self.add_gaps_of_data(&mut gaps);
+        self.add_gaps_of_assertions(&mut gaps);
+        self.add_gaps_of_faults(&mut gaps);
+        self.nodes.add_gaps(&mut gaps);
+        self.actions.add_gaps(&mut gaps);
+        if let Some(adapters) = &self.adapters {
+            adapters.add_gaps(&mut gaps);
+        }
+        if let Some(composer) = &self.composer {
+            gaps.extend(&composer.gaps);
+        }
+        if let Some(majority) = &self.majority {
+            let is_unproven = !majority.is_tested && majority.unproven_outage().is_some();
+            gaps.open_if(is_unproven, GapKind::UnprovenOutage);
+            gaps.close_if(majority.is_tested, GapKind::UnprovenOutage);
+            gaps.open_if(!majority.is_tested && !is_unproven, GapKind::NoLongFault);
+        }
+        gaps
+    }
+
+    fn add_gaps_of_data(&self, gaps: &mut RunGaps) {
+        let mut steps = self.world.plan.steps.iter();
+        let cuts_power = steps.any(|step| matches!(step.action, Action::Crash { .. }));
+        gaps.open_if(!self.has_written && cuts_power, GapKind::NoDataOnDisk);
+        gaps.close_if(self.has_written, GapKind::NoDataOnDisk);
+        gaps.open_if(!self.has_written && !cuts_power, GapKind::DiskUnused);
+        if !self.old_keys.is_empty() {
+            gaps.decide(!self.unread_keys.is_empty(), GapKind::UnreadKeys);
+        }
+        self.survivors.add_gaps(gaps);
+        if let Operations::Collection(history) = &self.history.operations {
+            gaps.decide(history.has_unseen_elements(), GapKind::UnknownDequeues);
+        }
+    }
+
+    fn add_gaps_of_assertions(&self, gaps: &mut RunGaps) {
+        let has_check = self.cluster.model.is_some()
+            || self.assertions.can_fail
+            || self.cluster.machines.contains(&GuestRole::Final);
+        gaps.decide(!has_check, GapKind::NoWorkload);
+        for guest in &self.guests {
+            // A kill may meet a program that flushes each line just before its first one.
+            let gap = GapKind::UnflushedAssertions.of(guest.role);
+            gaps.open_if(guest.machine.may_have_lost_assertions(), gap.clone());
+            gaps.close_if(self.assertions.writers.contains(&guest.role), gap);
+        }
+        let has_dropped_points = self.assertions.has_dropped_points;
+        gaps.open_if(has_dropped_points, GapKind::UncountedAssertions);
+        gaps.open_if(self.readiness.is_setup_late, GapKind::LateSetup);
+    }
+
+    fn add_gaps_of_faults(&self, gaps: &mut RunGaps) {
+        let faulty_s = self.world.healed_us.unwrap_or(0) / 1_000_000;
+        let is_sparse = faulty_s >= SPARSE_FROM_S && self.early_writes < faulty_s;
+        gaps.open_if(
+            is_sparse && self.cluster.model.is_some(),
+            GapKind::SparseWrites,
+        );
+        gaps.open_if(self.has_been_stuck, GapKind::FaultsEndedEarly);
+        let required = self.required_nodes();
+        let mut machines = self.world.machines.iter();
+        let is_silent = machines.any(|machine| required.contains(&machine.id) && !machine.is_up());
+        gaps.open_if(is_silent, GapKind::SilentNode);
+        gaps.open_if(self.is_damaged_node_down(), GapKind::DamagedNodeDown);
+        let has_probe = self.cluster.machines.contains(&GuestRole::Probe);
+        gaps.open_if(
+            has_probe && self.probed_leader.is_none(),
+            GapKind::LeaderUnnamed,
+        );
+    }
+}

@@ -1,0 +1,153 @@
+//! Counts the gaps of real programs over the runs of a campaign. A replay is a campaign of one run.
+
+use std::collections::BTreeMap;
+
+use afterimage_cluster::__private::{Gap, GapClass, GapKind, GapState, ProgramOutcome};
+use afterimage_disk::__private::safe_line;
+use afterimage_disk::numbers::plural;
+use afterimage_sim::__private::Outcome;
+use afterimage_sim::verdict::Verdict;
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(from = "Vec<CountedGap>", into = "Vec<CountedGap>")]
+pub struct Gaps(BTreeMap<Gap, Runs>);
+
+#[derive(Clone, Copy, Default)]
+struct Runs {
+    open: u64,
+    closed: u64,
+}
+
+/// A gap as the JSON reports have it. `merge` reads only the gap and its counts.
+#[derive(Serialize, Deserialize)]
+pub struct CountedGap {
+    #[serde(flatten)]
+    gap: Gap,
+    pub class: GapClass,
+    /// The runs that have left the gap open.
+    pub runs: u64,
+    closed_runs: u64,
+    pub text: String,
+    remedy: Option<String>,
+}
+
+impl Gaps {
+    /// Only a run that has met its faults can close a gap, and a failure has seen enough.
+    pub fn of_run(run: &Outcome) -> Self {
+        let has_failed = matches!(run.verdict, Verdict::Fail(_));
+        let counted = run.programs().gaps.iter().filter_map(|(gap, state)| {
+            let runs = match state {
+                GapState::Open if has_failed && gap.kind.remedy().is_some() => return None,
+                GapState::Open => Runs { open: 1, closed: 0 },
+                GapState::Closed if run.verdict == Verdict::Pass => Runs { open: 0, closed: 1 },
+                GapState::Closed => return None,
+            };
+            Some((gap.clone(), runs))
+        });
+        Gaps(counted.collect())
+    }
+
+    /// The gaps of a run that stands alone. If one is blind, the run becomes vacuous.
+    ///
+    /// A written plan without a fault only asks whether the machines start, so it needs no workload.
+    pub fn rule_on_replay(run: &mut Outcome, is_hand_written: bool) -> Self {
+        let mut gaps = Gaps::of_run(run);
+        if is_hand_written && run.programs().gaps.is_open(GapKind::NoFaults) {
+            gaps.0.remove(&GapKind::NoWorkload.into());
+        }
+        if run.verdict == Verdict::Pass && gaps.blind().next().is_some() {
+            run.verdict = Verdict::Vacuous;
+        }
+        gaps
+    }
+
+    pub fn add(&mut self, other: Self) {
+        for (gap, more) in other.0 {
+            let runs = self.0.entry(gap).or_default();
+            runs.open = runs.open.saturating_add(more.open);
+            runs.closed = runs.closed.saturating_add(more.closed);
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    fn all(&self) -> impl Iterator<Item = CountedGap> {
+        self.0.iter().map(|(gap, runs)| CountedGap {
+            gap: gap.clone(),
+            class: gap.kind.class(runs.open, runs.closed),
+            runs: runs.open,
+            closed_runs: runs.closed,
+            text: gap.to_string(),
+            remedy: gap.kind.remedy().map(str::to_owned),
+        })
+    }
+
+    /// The gaps that some run has left open.
+    pub fn open(&self) -> impl Iterator<Item = CountedGap> {
+        self.all().filter(|gap| gap.runs > 0)
+    }
+
+    pub fn blind(&self) -> impl Iterator<Item = CountedGap> {
+        self.all().filter(|gap| gap.class == GapClass::Blind)
+    }
+
+    /// The rows for a single run, each with its name.
+    pub fn rows_of_replay(&self) -> impl Iterator<Item = String> {
+        let row = |gap: CountedGap| format!("{:<9} {}", row_name(gap.class), gap.describe());
+        self.open().map(row)
+    }
+}
+
+impl CountedGap {
+    /// The text, and for a blind gap the remedy.
+    pub fn describe(&self) -> String {
+        self.with_remedy(&self.text)
+    }
+
+    /// The same, with the numbers of runs.
+    pub fn describe_runs(&self) -> String {
+        let runs = plural(self.runs, "run");
+        self.with_remedy(&match self.closed_runs {
+            0 => format!("{} ({runs})", self.text),
+            closed => format!("{} ({runs}; {closed} tested that)", self.text),
+        })
+    }
+
+    fn with_remedy(&self, text: &str) -> String {
+        safe_line(&match (self.class, &self.remedy) {
+            (GapClass::Blind, Some(remedy)) => format!("{text}: {remedy}"),
+            _ => text.to_owned(),
+        })
+    }
+}
+
+pub fn row_name(class: GapClass) -> &'static str {
+    match class {
+        GapClass::Blind => "blind",
+        GapClass::Sampled => "sampled",
+        GapClass::Fact => "note",
+        GapClass::Tested => "tested",
+    }
+}
+
+impl From<Gaps> for Vec<CountedGap> {
+    fn from(gaps: Gaps) -> Self {
+        gaps.all().collect()
+    }
+}
+
+impl From<Vec<CountedGap>> for Gaps {
+    fn from(counted: Vec<CountedGap>) -> Self {
+        let entry = |counted: CountedGap| {
+            let runs = Runs {
+                open: counted.runs,
+                closed: counted.closed_runs,
+            };
+            (counted.gap, runs)
+        };
+        Gaps(counted.into_iter().map(entry).collect())
+    }
+}

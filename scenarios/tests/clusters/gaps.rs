@@ -1,0 +1,95 @@
+//! What a campaign has left untested decides its status, and keeps its class in each report.
+
+use afterimage_prerequisites::require;
+use serde_json::{Value, json};
+
+use super::assertions::always;
+use super::images::{file, node, with_base_image};
+use super::{KILL, cluster_file, toy};
+
+fn gap_of<'a>(gaps: &'a Value, kind: &str) -> &'a Value {
+    let mut all = gaps.as_array().into_iter().flatten();
+    let found = all.find(|gap| gap["kind"] == kind);
+    found.unwrap_or_else(|| panic!("no {kind} in {gaps}"))
+}
+
+#[test]
+fn a_cluster_without_a_workload_is_blind_in_each_command() {
+    let shell = require!(with_base_image());
+    let with_script = |script: &str| format!("faults = ['kill']\n{}", file(&node("base", script)));
+    let remedy = "add a `model` and an [[adapter]]";
+    shell.replays(&with_script("true"), KILL, 3, &[": vacuous", remedy]);
+    let replayed = shell.json(super::REPLAY, 3);
+    assert_eq!(gap_of(&replayed["gaps"], "no-workload")["class"], "blind");
+    let campaign = "cluster toy.toml --seeds 1 --shard 0/1 --json part.json";
+    shell.prints(campaign, 3, &["blind the file has no `model`", remedy]);
+    let merged = shell.json("merge part.json --junit all.xml", 3);
+    let gap = gap_of(&merged["programs"]["gaps"], "no-workload");
+    assert_eq!([&gap["class"], &gap["runs"]], [&json!("blind"), &json!(1)]);
+    assert_eq!(
+        merged["programs"]["warnings"][gap["text"].as_str().unwrap()],
+        1
+    );
+    assert!(shell.read("all.xml").contains("<error"));
+
+    // The report of an earlier version has only the texts.
+    let mut earlier: Value = shell.read("part.json").parse().unwrap();
+    earlier["programs"].as_object_mut().unwrap().remove("gaps");
+    shell.put("part.json", &earlier.to_string());
+    shell.prints("merge part.json", 3, &["run that shard again"]);
+
+    shell.put("toy.toml", &with_script(&always(true)));
+    shell.prints(campaign, 0, &[]);
+    // A written plan without faults only asks whether the machines start.
+    shell.replays(&with_script("true"), "", 0, &["no fault was planned"]);
+}
+
+#[test]
+fn a_gap_that_another_shard_has_closed_is_only_sampled() {
+    let shell = require!(toy());
+    let file = format!("faults = []\n{}", cluster_file("register", 1, ""));
+    // The same file is run twice. At first, its client never returns to its first key.
+    let client = "'BUG=$(cat bug) exec ./toy client write'";
+    shell.put(
+        "toy.toml",
+        &file.replace(r#"["./toy", "client", "write"]"#, client),
+    );
+    for (option, status) in [("", 0), ("--deny-warnings", 3)] {
+        for (shard, bug, status) in [(0, "moves-on", 3), (1, "none", status)] {
+            shell.put("bug", bug);
+            let line = format!("cluster toy.toml --seeds 2 --shard {shard}/2 --json {shard}.json");
+            shell.prints(&format!("{line} {option}"), status, &[]);
+        }
+        let row = "sampled some written keys were not read after the faults (1 run; 1 tested that)";
+        shell.prints("merge 0.json 1.json --json all.json", status, &[row]);
+        let merged: Value = shell.read("all.json").parse().unwrap();
+        assert_eq!(
+            gap_of(&merged["programs"]["gaps"], "unread-keys")["class"],
+            "sampled"
+        );
+    }
+}
+
+#[test]
+fn a_client_that_overwrites_before_it_reads_is_blind() {
+    let shell = require!(toy());
+    let gap = "blind no value from before a node's restart was read";
+    let cut = "s1 @500 crash n1 keep=none down=300";
+    shell.replays(&cluster_file("register", 1, "covers-up"), cut, 3, &[gap]);
+    shell.replays(&cluster_file("register", 1, ""), cut, 0, &[]);
+}
+
+#[test]
+fn a_worker_that_crashes_before_the_first_success_is_a_blind_gap() {
+    let shell = require!(toy());
+    let with_worker = |worker: &str| {
+        let command = format!("\"{worker}; BUG= exec ./toy server\"");
+        cluster_file("set", 1, "frees-twice").replace(r#"["./toy", "server"]"#, &command)
+    };
+    let gap = "blind a process of n1 crashed before the cluster had served";
+    shell.replays(&with_worker("sh -c 'kill -SEGV $$'"), "", 3, &[gap]);
+    shell.replays(&with_worker("sh -c 'exit 1'"), "", 0, &[]);
+    // The second proxy gives up at once, because the first has its port.
+    let corrupt = with_worker("./toy proxy 1 & sleep 0.01; ./toy proxy 1; kill $!");
+    shell.replays(&corrupt, "", 1, &["memory is corrupt"]);
+}
