@@ -2,14 +2,14 @@
 //!
 //! [`Checker`] takes the verdict on each state from an `oracle`. `compare` has the two that nobody
 //! has to write. An oracle with a command has an [`Executor`], which writes `states` to real files.
-//! [`CheckRunner`] runs the command on them, in the `isolation` that the system allows. The modules
+//! [`CheckRunner`] runs the command on them, in one of the search's `jobs`. The modules
 //! `verdicts` and `state_dir` avoid redundant work.
 
 mod budget;
 mod checker;
 mod compare;
 mod executor;
-mod isolation;
+mod jobs;
 mod listeners;
 mod message;
 mod observe;
@@ -39,8 +39,8 @@ pub(crate) use checker::{Checker, trouble_in};
 pub use compare::{Checking, Comparison};
 pub(crate) use compare::{Expected, LaterSaves, Reference};
 pub(crate) use executor::Executor;
-pub use isolation::Isolation;
-pub(crate) use isolation::WITHOUT_NAMESPACES;
+pub use jobs::Isolation;
+pub(crate) use jobs::{JobRecorder, WITHOUT_NAMESPACES};
 pub(crate) use message::Rejection;
 pub(crate) use runner::{CheckRunner, ProgramRun};
 pub use settings::Explore;
@@ -102,6 +102,13 @@ pub enum Trouble {
     Flaky(String),
     #[error("the server answers with more than one line; the second is: {0}")]
     Surplus(String),
+    #[error("{who} {refusal}")]
+    WritesOutside {
+        who: &'static str,
+        refusal: crate::sandbox::Refusal,
+    },
+    #[error(transparent)]
+    Sandbox(#[from] crate::sandbox::SandboxError),
     #[error("the recording can't be played: {0}")]
     Play(std::io::Error),
     #[error(transparent)]

@@ -17,11 +17,13 @@ use crate::limits::{self, MemoryWatch};
 use crate::omission::Omission;
 use crate::recording::Recording;
 use crate::recovery::crash_recoveries;
-use crate::report::{Found, TestReport, TestResult, add_new};
+use crate::report::{Found, TestReport, TestResult};
 use crate::resume::Resume;
 
 /// At most this many *sound* states (which passed the check) are kept for a second crash.
 const SOUND_MAX: usize = 10_000;
+
+const UNPROTECTED: &str = "checks and restarts could change your real files (--no-sandbox)";
 
 /// [`search`], without the report.
 pub fn explore(
@@ -145,9 +147,11 @@ pub fn search_from<'a>(
     checker.verify()?;
     report.notes.extend(recording.notes_on_disks());
     report.notes.extend(caveats.notes);
-    let mut reached = later_saves.reached;
-    reached.extend(checker.reached());
-    add_new(&mut report.notes, reached.notes("a crash", recording));
+    let runs_commands = checker.oracle.executor().is_some();
+    let is_unprotected = checking.sandbox.is_off && runs_commands;
+    report
+        .notes
+        .extend(is_unprotected.then(|| UNPROTECTED.to_owned()));
     report.notes.extend(earlier.note());
     Ok(TestResult {
         resume: outcome

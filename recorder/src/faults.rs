@@ -33,9 +33,7 @@ use afterimage_disk::explain::Progress;
 use crate::check::{Budget, Checking, Explore, Trouble};
 use crate::error::TestError;
 use crate::omission::{EarlyEnd, NoTarget, Omission};
-use crate::outside::Reached;
 use crate::recording::Recording;
-use crate::report::add_new;
 use crate::report::{FaultReport, TestResult};
 use crate::run::{Program, RecordError, Recorder};
 use crate::tmpdir;
@@ -64,12 +62,18 @@ enum Stop {
     Stopped,
     /// Without any fault, the program does not do again what it was recorded to do.
     NotRepeatable(String),
+    /// The sandbox has refused a run. With the message, which has the path and the remedy.
+    Refused(String),
     Error(TestError),
 }
 
 impl From<Trouble> for Stop {
     fn from(error: Trouble) -> Self {
-        Stop::Error(error.into())
+        match error {
+            // The findings so far stand.
+            Trouble::WritesOutside { .. } => Stop::Refused(error.to_string()),
+            _ => Stop::Error(error.into()),
+        }
     }
 }
 
@@ -120,13 +124,10 @@ impl<'a> FaultSearch<'a> {
         let mut recorder = Recorder::new(self.program)?;
         (recorder.is_setup_quiet, recorder.defers_stacks) = (true, true);
         recorder.has_tmpdir = tmpdir::is_recorded(result.recording);
-        let mut launcher = Launcher::new(self, &recorder, &budget, stop);
+        let sandbox = recorder.confine(&self.checking.sandbox);
+        let sandbox = sandbox.map_err(Trouble::Sandbox)?;
+        let mut launcher = Launcher::new(self, &recorder, sandbox, &budget, stop);
         let ended = self.try_all(result, &mut launcher, &budget, &mut tally, on_progress);
-        tally.reached.extend(launcher.reached.into_inner());
-        let refused = tally.reached.has_refused_any();
-        tally
-            .left_out
-            .extend(refused.then_some(Omission::RefusedAfterFault));
         verify_bytes(result.recording).map_err(Trouble::Play)?;
         recorder.close().map_err(RecordError::Io)?;
         let (all, missed) = (tally.report.targets, tally.not_reached);
@@ -139,6 +140,7 @@ impl<'a> FaultSearch<'a> {
         if let Err(stop) = ended {
             tally.left_out.insert(match stop {
                 Stop::Error(error) => return Err(error),
+                Stop::Refused(refusal) => Omission::RefusedAfterFault(refusal),
                 Stop::NotRepeatable(how) => Omission::NotRepeatable(how),
                 Stop::Stopped if tally.report.plan.is_empty() => Omission::AllFaults(why),
                 Stop::Stopped if untried > 0 => Omission::FaultsStopped { untried, all, why },
@@ -156,8 +158,6 @@ impl<'a> FaultSearch<'a> {
             .iter()
             .map(|kind| format!("not tested: {kind}"));
         report.notes.extend(lacking);
-        let reached = tally.reached.notes("an I/O fault", result.recording);
-        add_new(&mut report.notes, reached);
         if tally.has_unseen_stores {
             report.notes.push(
                 "mapped pages of a failed sync count as saved by the next one, because a store of \
@@ -282,6 +282,4 @@ struct Tally {
     slow_checks: u64,
     /// See `states::maybe_stored_again`.
     has_unseen_stores: bool,
-    /// What the runs and their checks have changed outside of their directory.
-    reached: Reached,
 }

@@ -93,6 +93,11 @@ pub struct UserPlaces {
 }
 
 impl UserPlaces {
+    pub fn directories(&self) -> Vec<PathBuf> {
+        let homes = self.home.0.iter().map(|(root, _)| root);
+        homes.chain([&self.current_dir]).cloned().collect()
+    }
+
     /// Whether `--home` would move this path to the tested disk.
     pub fn is_in_home(&self, path: &Path) -> bool {
         self.home.has_state_at(path, &self.current_dir)

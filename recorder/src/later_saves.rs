@@ -22,11 +22,9 @@ use afterimage_disk::disk::SimFs;
 use afterimage_disk::explain::{CheckError, CheckRequest, Progress, StateChecker, Verdict};
 use afterimage_disk::recording::Outline;
 
-use crate::capture::notes::Note;
 use crate::check::{Check, Checker, Checking, Explore, LaterSaves, Trouble};
 use crate::omission::Omission;
 use crate::originals::named;
-use crate::outside::Reached;
 use crate::recording::Recording;
 use crate::report::LaterSaveReport;
 use judge::{Judge, Outcome, Runs};
@@ -48,11 +46,6 @@ enum Untested {
          (--trust-recording)"
     )]
     Untrusted(String),
-    #[error(
-        "saving after a crash tears the end of {0}: another run of the program would change files \
-         outside of its directory again"
-    )]
-    ChangesOutside(String),
     #[error("saving after a crash, where the program also fails on its undamaged files ({0})")]
     ControlFails(String),
     #[error("saving after a crash: the program saves nothing new when it is run again")]
@@ -99,7 +92,6 @@ struct Tested {
     /// The kinds of crash after which a run has saved new data, and data that was there already.
     with_new_data: BTreeSet<(LastEvent, Tear)>,
     with_old_data: BTreeSet<(LastEvent, Tear)>,
-    reached: Reached,
     has_interrupted_search: bool,
     report: LaterSaveReport,
     untested: BTreeSet<Untested>,
@@ -118,8 +110,6 @@ pub(crate) struct LaterSaveResult {
     pub known: u64,
     /// The texts that they match.
     pub matched: BTreeSet<String>,
-    /// What the runs have changed outside of their directory.
-    pub reached: Reached,
 }
 
 impl<'a, 'c> LaterSaveTest<'a, 'c> {
@@ -129,8 +119,6 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
         explore: &'a Explore,
         checking: &'a Checking,
     ) -> Self {
-        let mut notes = Note::all_of(recording);
-        let reaches_outside = notes.any(|note| matches!(note, Note::Elsewhere | Note::Original));
         let is_observed = checker.oracle.reference_state(0).is_some();
         let is_written =
             checking.comparison.is_none() && !matches!(explore.check, Check::Restart(_));
@@ -140,7 +128,6 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
             _ if !is_observed => (None, None),
             LaterSaves::Off => (None, Some(Untested::TurnedOff)),
             LaterSaves::Untrusted => (None, Some(Untested::Untrusted)),
-            LaterSaves::Of(_) if reaches_outside => (None, Some(Untested::ChangesOutside)),
             LaterSaves::Of(program) => (Some(&program[..]), None),
         };
         let untested = reason.and_then(|reason| logs(recording).map(reason));
@@ -179,7 +166,6 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
             left_out: tested.left_out,
             known: tested.known,
             matched: tested.matched,
-            reached: tested.reached,
         })
     }
 
@@ -242,7 +228,6 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
             }
         }
         tested.queue = Some(queue);
-        tested.reached.extend(judge.rerunner.reached());
         judge.rerunner.end()?;
         tested.runs = runs;
         result

@@ -5,7 +5,8 @@
 // each operation. `explore` cuts the power in
 // the recording, `layout` writes what is left to real files, and `check` runs the user's check on
 // them. `recovery` cuts the power again during that check. `later_saves` runs the program again
-// after a crash, and `faults` with I/O errors. `report` says what was found.
+// after a crash, and `faults` with I/O errors. All these runs are in a `sandbox`. `report` says what
+// was found.
 //
 // `kill` stands apart: it kills a real process, to confirm a finding without the simulated disk.
 mod capture;
@@ -13,6 +14,7 @@ mod check;
 mod error;
 mod explore;
 mod faults;
+mod foreign;
 mod handover;
 mod home;
 #[doc(hidden)]
@@ -29,6 +31,7 @@ mod recovery;
 mod report;
 mod resume;
 mod run;
+mod sandbox;
 mod scratch;
 mod seccomp;
 #[doc(hidden)]
@@ -79,6 +82,7 @@ pub use resume::Resume;
 pub use run::{Backend, RecordError};
 #[doc(hidden)]
 pub use run::{Program, Recorder, Run, RunOptions, Session, name_of, record, record_backed};
+pub use sandbox::{Refusal, SandboxError};
 #[doc(hidden)]
 pub use supervisor::kill_checks_and_exit;
 pub use test::Test;
@@ -86,6 +90,7 @@ pub use test::Test;
 /// What the other crates of this workspace need. It is outside of the promise of compatibility.
 #[doc(hidden)]
 pub mod __private {
+    pub use crate::foreign::hazard;
     pub use crate::home::has_home;
     pub use crate::layout::lay_out_entries;
     pub use crate::report::findings::{FindingList, ReplayCommand, listed_findings};

@@ -8,7 +8,7 @@ use std::net::Shutdown;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::process::Command;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
 
 use libc::{SECCOMP_RET_USER_NOTIF, c_long, seccomp_notif, sock_filter};
@@ -17,14 +17,13 @@ use rustix::io::Errno;
 use rustix::process::Pid;
 
 use crate::handover;
-use crate::outside::{Outside, ReadLink};
+use crate::outside::Outside;
+use crate::sandbox::Sandbox;
 use crate::seccomp::{self, ARCHS, Hold, IS_X86, NO_SECCOMP, Only, filter, native};
 use crate::sys::variable;
-use crate::tracee::filter::{LOCKS, OLD_CHANGES, OPENS, OUTSIDE_CHANGES};
+use crate::tracee::filter::{ATTRIBUTE_IOCTLS, LOCKS, OLD_CHANGES, OPENS, OUTSIDE_CHANGES};
 use crate::tracee::{Call, Caller};
 use restarter::Restarter;
-
-const IS_KNOWN_PROCESSOR: bool = IS_X86 || cfg!(target_arch = "aarch64");
 
 /// The calls that show what a program changes elsewhere. The last three would fail under a
 /// `Restarter`: a process has only one tracer.
@@ -41,14 +40,6 @@ const ALWAYS: &[(c_long, Only)] = &[
     (libc::SYS_ptrace, Only::Is(0, libc::PTRACE_SEIZE as _)),
 ];
 
-/// With [`ALWAYS`] and the opens, the calls that destroy a file's content.
-const REMOVALS: &[(c_long, Only)] = &[
-    #[cfg(target_arch = "x86_64")]
-    (libc::SYS_unlink, Only::Always),
-    (libc::SYS_unlinkat, Only::Always),
-    (libc::SYS_truncate, Only::Always),
-];
-
 /// The calls that are answered for a recorded directory.
 const STATFS: &[(c_long, Only)] = &[
     (libc::SYS_statfs, Only::Always),
@@ -62,13 +53,6 @@ const BLINDING: [(u32, u32); 3] = [
     (ARCHS[1], 192),
     (ARCHS[1], 45),
 ];
-
-/// A filter applies to the thread that installs it, so a thread of its own tries that.
-static IS_AVAILABLE: LazyLock<bool> = LazyLock::new(|| {
-    let filter = filter([], SECCOMP_RET_USER_NOTIF);
-    let tried = Builder::new().spawn(move || seccomp::listen_to_calls(&filter).is_ok());
-    IS_KNOWN_PROCESSOR && tried.is_ok_and(|thread| thread.join().unwrap_or(false))
-});
 
 /// The thread that looks at the calls of one program and its descendants.
 pub struct Listener {
@@ -91,11 +75,12 @@ impl Listener {
         let (socket, ours) = UnixStream::pair()?;
         let calls = [ALWAYS, STATFS, OPENS, LOCKS].concat();
         other.extend(calls.into_iter().map(native));
-        if !outside.originals.is_empty() {
+        if outside.may_refuse() {
             other.extend(other_changes());
             other.extend(BLINDING.map(|(arch, number)| (arch, number, Only::Always)));
         }
-        if variable(command, NO_SECCOMP).is_none() && *IS_AVAILABLE {
+        let is_wanted = outside.sandbox.is_some() || variable(command, NO_SECCOMP).is_none();
+        if is_wanted && seccomp::can_listen().is_ok() {
             let filter = filter(other.clone(), SECCOMP_RET_USER_NOTIF);
             let socket = socket.try_clone()?;
             let install = move || {
@@ -110,12 +95,15 @@ impl Listener {
             unsafe { std::os::unix::process::CommandExt::pre_exec(command, install) };
         } else {
             let why = "seccomp is off or not available";
-            outside.originals.warn("the program", why);
+            outside.originals.warn(why);
             outside.set_blind();
         }
         let answer = move |held: &seccomp_notif| {
             see(held);
-            answer(&outside, held, &read_link)
+            if BLINDING.contains(&(held.data.arch, held.data.nr as u32)) {
+                outside.set_blind();
+            }
+            outside.answer(&Caller::new(held.pid), native_call(held)?, &read_link)
         };
         let receive_and_listen = move || {
             wait(&mut [PollFd::new(&ours, PollFlags::IN)])?;
@@ -128,22 +116,22 @@ impl Listener {
         Listener::spawn(socket, receive_and_listen)
     }
 
-    /// The filter for the supervisor of a job, whose checks inherit it. `None` without seccomp.
-    pub fn filter_for_job(outside: &Outside) -> Option<Vec<sock_filter>> {
-        IS_AVAILABLE.then(|| filter(holds_of_job(outside), SECCOMP_RET_USER_NOTIF))
+    /// The filter for the supervisor of a job, whose checks inherit it.
+    pub fn filter_for_job() -> Vec<sock_filter> {
+        filter(holds_of_job(), SECCOMP_RET_USER_NOTIF)
     }
 
     /// Serves that filter. `supervisor` has installed it, and has not started a check yet.
     pub fn of_job(
         listener: OwnedFd,
         supervisor: Option<Pid>,
-        outside: Arc<Outside>,
+        sandbox: Arc<Sandbox>,
     ) -> io::Result<Self> {
         let (socket, ours) = UnixStream::pair()?;
-        let restarter = start_restarter(supervisor, holds_of_job(&outside));
+        let restarter = start_restarter(supervisor, holds_of_job());
         seccomp::wake_in_turn(&listener);
-        // The files of a crash state are in the job's namespace, so their links can't be read here.
-        let answer = move |held: &seccomp_notif| answer(&outside, held, &|_| None);
+        let answer =
+            move |held: &seccomp_notif| sandbox.answer(&Caller::new(held.pid), native_call(held)?);
         Listener::spawn(socket, move || listen(&ours, &listener, restarter, &answer))
     }
 
@@ -176,18 +164,14 @@ impl Drop for Listener {
 /// The changes that need no open file.
 fn other_changes() -> impl Iterator<Item = Hold> {
     let changes = OUTSIDE_CHANGES.iter().chain(OLD_CHANGES);
-    changes.map(|number| native((*number, Only::Always)))
+    let changes = changes.map(|number| (*number, Only::Always));
+    let ioctls = ATTRIBUTE_IOCTLS.map(|request| (libc::SYS_ioctl, Only::Is(1, request)));
+    changes.chain(ioctls).map(native)
 }
 
-/// Each held call slows down thousands of checks, so the others are held only to refuse them.
-fn holds_of_job(outside: &Outside) -> Vec<Hold> {
-    let mut holds = Vec::from_iter(ALWAYS.iter().chain(OPENS).copied().map(native));
-    if outside.originals.is_empty() {
-        holds.extend(REMOVALS.iter().copied().map(native));
-    } else {
-        holds.extend(other_changes());
-    }
-    holds
+fn holds_of_job() -> Vec<Hold> {
+    let opens = ALWAYS.iter().chain(OPENS).copied().map(native);
+    opens.chain(other_changes()).collect()
 }
 
 fn start_restarter(program: Option<Pid>, holds: Vec<Hold>) -> Option<Restarter> {
@@ -207,13 +191,12 @@ fn wait(any: &mut [PollFd<'_>]) -> io::Result<()> {
     Ok(rustix::io::retry_on_intr(|| poll(any, None)).map(drop)?)
 }
 
-fn answer(outside: &Outside, held: &seccomp_notif, read_link: ReadLink<'_>) -> Option<i64> {
-    let (arch, number, args) = (held.data.arch, held.data.nr, held.data.args);
-    if BLINDING.contains(&(arch, number as u32)) {
-        outside.set_blind();
-    }
-    let number = (arch == ARCHS[0]).then_some(number.into())?;
-    outside.answer(&Caller::new(held.pid), Call { number, args }, read_link)
+/// `None` for the call of a 32-bit program.
+fn native_call(held: &seccomp_notif) -> Option<Call> {
+    (held.data.arch == ARCHS[0]).then_some(Call {
+        number: held.data.nr.into(),
+        args: held.data.args,
+    })
 }
 
 fn listen(

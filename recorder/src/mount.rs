@@ -145,6 +145,15 @@ impl Mount {
         self.library.as_deref()
     }
 
+    /// Reads the symbolic links of the recorded directories, by paths that have none above them. It
+    /// does not use the mount: a process that is killed while it waits for itself never ends.
+    pub(crate) fn link_reader(
+        &self,
+    ) -> io::Result<impl Fn(&Path) -> Option<PathBuf> + Send + use<>> {
+        let (root, shared) = (self.path().canonicalize()?, self.shared.clone());
+        Ok(move |path: &Path| shared.trees().read_link(path.strip_prefix(&root).ok()?))
+    }
+
     /// Records the same three calls where the program makes them without libc, and tells `outside`
     /// what the program does there.
     pub(crate) fn listen(
@@ -152,13 +161,8 @@ impl Mount {
         command: &mut Command,
         outside: Arc<Outside>,
     ) -> io::Result<Listener> {
-        let (root, device) = (
-            self.path().canonicalize()?,
-            raw_syncs::identify(&self.path())?.0,
-        );
-        let (shared, trees) = (self.shared.clone(), self.shared.clone());
-        // Not through the mount: a process that is killed while it waits for itself never ends.
-        let read_link = move |path: &Path| trees.trees().read_link(path.strip_prefix(&root).ok()?);
+        let (shared, device) = (self.shared.clone(), raw_syncs::identify(&self.path())?.0);
+        let read_link = self.link_reader()?;
         let record = move |held: &_| raw_syncs::record(&shared, device, held);
         Listener::start(command, outside, read_link, raw_syncs::holds(), record)
     }

@@ -100,11 +100,8 @@ pub(crate) enum Omission {
          loss. Make the workload save new records in each run"
     )]
     LaterSavesRepeat,
-    #[error(
-        "saving after some crashes: a run after a crash reaches files outside of its directory, so \
-         no further crash was tried"
-    )]
-    LaterSavesChangeOutside,
+    #[error("saving after some crashes: the program {0}")]
+    LaterSavesChangeOutside(String),
     #[error("saving after a crash: the next run can't be recorded: {0}")]
     LaterSavesUnrecorded(String),
 
@@ -175,8 +172,8 @@ pub(crate) enum Omission {
          and saves the same, so --observe can't tell what is right; write a --check"
     )]
     RestartUnlike,
-    #[error("what some runs with an I/O fault do: their changes of your own files were refused")]
-    RefusedAfterFault,
+    #[error("some I/O faults: {0}")]
+    RefusedAfterFault(String),
 
     // Merged shards.
     #[error("unknown: a shard of an earlier version did not record its coverage")]

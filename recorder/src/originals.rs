@@ -1,7 +1,7 @@
-//! The *originals*: the user's own files, which a test must not change.
+//! The *originals*: the user's own files, which not even the recorded run may change.
 //!
-//! `outside.rs` has the kernel refuse the changes of the program and the setup, and a check sees the
-//! originals read-only. Where that is not possible, they are compared afterwards.
+//! `outside.rs` refuses the changes of the program and the setup. Where it can't see their calls, the
+//! originals are compared afterwards.
 
 #![allow(clippy::disallowed_methods)] // This module works on real files.
 
@@ -67,7 +67,7 @@ impl Stamp {
 #[derive(Debug, Default)]
 pub(crate) struct Originals {
     /// Only the last name may be a symbolic link. All that is below them counts too.
-    pub roots: BTreeSet<PathBuf>,
+    roots: BTreeSet<PathBuf>,
     stamps: BTreeMap<PathBuf, Stamp>,
     identities: BTreeSet<(u64, u64)>,
 }
@@ -124,13 +124,13 @@ impl Originals {
         self.identities.contains(&file.identity)
     }
 
-    /// Says, once for each process, that `who` is about to run without protection.
-    pub fn warn(&self, who: &str, why: &str) {
+    /// Says, once for each process, that the program is about to run without protection.
+    pub fn warn(&self, why: &str) {
         static WARNED: Once = Once::new();
         if !self.is_empty() {
             let all = named(self.roots.iter().map(|root| root.display()));
             let warning = format!(
-                "warning: {who} can't be kept from changing the originals, because {why}. They are \
+                "warning: the program can't be kept from changing the originals, because {why}. They are \
                  compared afterwards: {all}\n"
             );
             // The comparison does not depend on the warning.

@@ -23,6 +23,22 @@ impl Drop for ScratchDir {
     }
 }
 
+/// Removes a file, or a directory with all that is in it.
+pub(crate) fn remove_entry(path: &Path) -> io::Result<()> {
+    if path.symlink_metadata()?.is_dir() {
+        remove_tree(path)
+    } else {
+        fs::remove_file(path)
+    }
+}
+
+/// The mode of a directory with copies of the user's files, which may come from a private one. Only
+/// a command of root can continue as another user, who must then reach them.
+pub(crate) fn mode_for_copies() -> Permissions {
+    let is_root = rustix::process::geteuid().is_root();
+    Permissions::from_mode(if is_root { 0o755 } else { 0o700 })
+}
+
 pub(crate) fn remove_tree(dir: &Path) -> io::Result<()> {
     match fs::remove_dir_all(dir) {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {

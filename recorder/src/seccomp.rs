@@ -4,13 +4,15 @@
 
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
+use std::sync::LazyLock;
 
 use libc::{BPF_ABS, BPF_JEQ, BPF_JGE, BPF_JMP, BPF_JSET, BPF_K, BPF_LD, BPF_RET, BPF_W};
 use libc::{c_int, c_long, sock_filter};
 
 use crate::sys::checked;
 
-/// If this variable is set, there is no filter. Without privileges, a filter disables set-user-id.
+/// If this variable is set, the recorded run has no filter. Without privileges, a filter disables
+/// set-user-id.
 pub const NO_SECCOMP: &str = "AFTERIMAGE_NO_SECCOMP";
 
 /// `AUDIT_ARCH_*`: of this processor, and of the 32-bit programs that it runs.
@@ -164,6 +166,21 @@ pub fn listen_to_calls(filter: &[sock_filter]) -> io::Result<OwnedFd> {
     }?;
     // SAFETY: the new descriptor has no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(listener as RawFd) })
+}
+
+/// Fails unless a thread here can listen to the calls of a child.
+pub fn can_listen() -> io::Result<()> {
+    // A filter applies to the thread that installs it, so a thread of its own tries that.
+    static TRIED: LazyLock<io::Result<()>> = LazyLock::new(|| {
+        if !IS_X86 && !cfg!(target_arch = "aarch64") {
+            return Err(io::Error::other("this processor's calls are not known"));
+        }
+        let filter = filter([], libc::SECCOMP_RET_USER_NOTIF);
+        let thread = std::thread::Builder::new().spawn(move || listen_to_calls(&filter))?;
+        thread.join().expect("it does not panic").map(drop)
+    });
+    let again = |error: &io::Error| io::Error::new(error.kind(), error.to_string());
+    TRIED.as_ref().copied().map_err(again)
 }
 
 /// Makes a caller and the listener's thread take turns on one processor, which spares each held call

@@ -94,10 +94,19 @@ impl Sampler {
     pub(crate) fn prepare(&self, command: &mut Command) {
         // The setup has run without the hook, and its lines are not needed.
         lock(&self.without_lines).clear();
-        let new = || Hook::new().map_err(|error| format!("its hook can't be written: {error}"));
-        if let Ok(hook) = self.hook.get_or_init(new) {
+        if let Some(hook) = self.hook() {
             hook.add_to(command);
         }
+    }
+
+    fn hook(&self) -> Option<&Hook> {
+        let new = || Hook::new().map_err(|error| format!("its hook can't be written: {error}"));
+        self.hook.get_or_init(new).as_ref().ok()
+    }
+
+    /// The directory in which Node's hook creates files.
+    pub(crate) fn hook_dir(&self) -> Option<&std::path::Path> {
+        self.hook().map(Hook::dir)
     }
 
     /// For the report: which of the program's runtimes have no lines, and why.

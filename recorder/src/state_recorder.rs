@@ -10,18 +10,19 @@ use afterimage_disk::disk::{Entry, Kind, SimFs};
 use afterimage_disk::recording::FileNames;
 
 use crate::capture::Changes;
-use crate::check::{CheckRunner, Executor, Trouble};
+use crate::check::{CheckRunner, Executor, JobRecorder, Trouble};
 use crate::layout::lay_out;
-use crate::outside::{Outside, Reached};
+use crate::originals::Originals;
+use crate::outside::Outside;
 use crate::recording::{Detail, Existing, FileId, Node, Op, Recording};
 use crate::run::{Backend, Capture, Dir, RecordError};
+use crate::sandbox::Refusal;
 use crate::tmpdir;
 use crate::trace::Tracing;
 
 /// What is run on the crash states.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Recorded {
-    /// It has run on each of these states before, and was watched then.
     Check,
     Program,
 }
@@ -33,8 +34,7 @@ pub(crate) struct StateRecorder<'a, 'c> {
     runner: CheckRunner<'c>,
     tracing: Option<Tracing>,
     capture: Capture,
-    /// `None` for a check.
-    outside: Option<Arc<Outside>>,
+    recorded: Recorded,
 }
 
 /// What a command has done to a crash state.
@@ -55,15 +55,11 @@ impl<'a, 'c> StateRecorder<'a, 'c> {
         // What follows a program that was recorded with ptrace is recorded with that, too.
         let backend = Some(Backend::of(program)).filter(|of| *of == Backend::Ptrace);
         let capture = Capture::new(backend, |_| None).map_err(trouble)?;
-        let outside = (recorded == Recorded::Program)
-            .then(|| executor.outside_of_program(&capture.path()).map(Arc::new));
-        let outside = outside.transpose().map_err(Trouble::Play)?;
-        // A tracer tells `outside` itself, and a process can't have a second one.
-        let listening = outside
-            .as_ref()
-            .filter(|_| matches!(capture, Capture::Fuse(_)));
-        let library = capture.library().map(Into::into);
-        let runner = executor.runner(library, listening, recorded == Recorded::Program)?;
+        let recorder = JobRecorder {
+            dir: Some(&capture.base()),
+            is_tracer: matches!(capture, Capture::Ptrace(..)),
+        };
+        let runner = executor.runner(capture.library().map(Into::into), recorder)?;
         let mut tracing = None;
         if let Capture::Ptrace(scratch, _) = &capture {
             let Some(parent) = runner.parent().map_err(Trouble::Play)? else {
@@ -77,7 +73,7 @@ impl<'a, 'c> StateRecorder<'a, 'c> {
             runner,
             tracing,
             capture,
-            outside,
+            recorded,
         }))
     }
 
@@ -86,10 +82,9 @@ impl<'a, 'c> StateRecorder<'a, 'c> {
         matches!(self.capture, Capture::Fuse(_)) && self.capture.library().is_none()
     }
 
-    /// What the runs of the program have changed elsewhere so far.
-    pub fn reached(&self) -> Reached {
-        let outside = self.outside.as_ref();
-        outside.map_or_else(Reached::default, |outside| outside.reached())
+    /// What the sandbox has refused the runs so far.
+    pub fn refusal(&self) -> Option<Refusal> {
+        self.runner.sandbox()?.refusal()
     }
 
     /// Calls `run` on a recorded directory with the files of `state`. With `names`, the files keep
@@ -104,7 +99,7 @@ impl<'a, 'c> StateRecorder<'a, 'c> {
         let rebooted = locks.after_reboot(state, &state.entries());
         let state = rebooted.as_ref().unwrap_or(state);
         let (mut before, data) = files(state, names);
-        let has_tmpdir = self.outside.is_some() && tmpdir::is_recorded(self.program);
+        let has_tmpdir = self.recorded == Recorded::Program && tmpdir::is_recorded(self.program);
         before.extend(has_tmpdir.then(|| Existing {
             path: tmpdir::NAME.to_owned(),
             mode: tmpdir::MODE,
@@ -117,9 +112,13 @@ impl<'a, 'c> StateRecorder<'a, 'c> {
                 tmpdir::create_in(dir.path()).map_err(Trouble::Play)?;
             }
             dir.import().map_err(Trouble::Play)?;
-            if let Some(outside) = &self.outside {
-                traced.watch(outside.clone());
-            }
+            let sandbox = self.runner.sandbox().cloned();
+            let outside = Outside::new(Originals::default(), sandbox, dir.path(), None);
+            traced.watch(Arc::new(outside.map_err(Trouble::Play)?));
+        }
+        if let Some(sandbox) = self.runner.sandbox() {
+            let told = dir.describe_to(sandbox, self.runner.seen(dir.path()));
+            told.map_err(Trouble::Play)?;
         }
         dir.with_tree(|tree| {
             tree.set_stats(state, &self.program.owners);

@@ -30,8 +30,8 @@ use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg}
 use rustix::process::{Pid, WaitOptions, waitpid};
 
 use crate::listener::Listener;
-use crate::outside::Outside;
 use crate::recording::End;
+use crate::sandbox::Sandbox;
 use crate::sys::{checked, close_others, is_readable_before, now};
 use crate::{handover, lock};
 pub(super) use namespaces::Namespaces;
@@ -129,24 +129,32 @@ impl Supervisor {
         })
     }
 
-    /// Starts the supervisor of a job. Where seccomp allows it, `outside` sees the calls of its checks.
+    /// Starts the supervisor of a job. If the job `is_traced`, its tracer has to show the calls of its
+    /// checks to the sandbox: a process can't have the listener's tracer too.
     #[allow(clippy::disallowed_methods)] // About a process, not a file of our own.
     pub fn start(
         namespaces: Option<&Namespaces>,
-        outside: Option<&Arc<Outside>>,
+        sandbox: Option<&Arc<Sandbox>>,
+        is_traced: bool,
     ) -> io::Result<Arc<Self>> {
         let (ours, theirs) = UnixStream::pair()?;
-        let filter = outside.and_then(|outside| Listener::filter_for_job(outside));
-        let process = child::fork(theirs, namespaces, filter.as_deref())?;
+        let listened = sandbox.filter(|_| !is_traced);
+        let filter = listened.map(|_| Listener::filter_for_job());
+        let confinement = child::Confinement {
+            namespaces,
+            rules: sandbox.map(|sandbox| sandbox.rules()),
+            filter: filter.as_deref(),
+        };
+        let process = child::fork(theirs, confinement)?;
         let mut supervisor = Self::connected(process, ours);
         supervisor.reply()?;
-        if let Some(outside) = outside.filter(|_| filter.is_some()) {
+        if let Some(sandbox) = listened {
             let sent = &mut [PollFd::new(&supervisor.socket, PollFlags::IN)];
             rustix::io::retry_on_intr(|| poll(sent, None))?;
-            if let Some((_, calls)) = handover::receive(&supervisor.socket) {
-                let inner = supervisor.inner_process()?;
-                supervisor.listener = Some(Listener::of_job(calls, inner, outside.clone())?);
-            }
+            let refused = || io::Error::other("its seccomp filter was refused");
+            let (_, calls) = handover::receive(&supervisor.socket).ok_or_else(refused)?;
+            let inner = supervisor.inner_process()?;
+            supervisor.listener = Some(Listener::of_job(calls, inner, sandbox.clone())?);
         }
         supervisor.mounts = File::open(format!("/proc/{}/mountinfo", process.as_raw_pid())).ok();
         Ok(Arc::new(supervisor))
@@ -158,10 +166,6 @@ impl Supervisor {
             let changed = &mut [PollFd::new(mounts, PollFlags::PRI)];
             poll(changed, Some(&Timespec::default())) != Ok(0)
         })
-    }
-
-    pub fn is_listened_to(&self) -> bool {
-        self.listener.is_some()
     }
 
     /// The ancestor of all processes of the checks.

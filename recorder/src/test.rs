@@ -81,8 +81,8 @@ impl Test {
     }
 
     /// Like [`Test::check`], with a shell command that runs as `COMMAND DIR ACKS`. Unlike a closure,
-    /// it is isolated: it sees the files at the path where the program saw them, it has a timeout,
-    /// and what it leaves running is killed.
+    /// it is isolated: it sees the files at the path where the program saw them, it can't change
+    /// real files, it has a timeout, and what it leaves running is killed.
     pub fn check_command(self, command: impl Into<String>) -> Self {
         self.with_check(Check::Command(command.into()))
     }
@@ -149,7 +149,6 @@ impl Test {
     /// stays the same there. Without a check, this selects [`Test::old_or_new`].
     pub fn copy(mut self, path: impl AsRef<Path>) -> Self {
         self.program = self.program.copy(path.as_ref());
-        self.checking.originals.push(path.as_ref().to_owned());
         if !self.has_check {
             self.checking.comparison = Some(Comparison::OldOrNew);
         }
@@ -204,6 +203,21 @@ impl Test {
     /// at a time on the host's network, and the report says so.
     pub fn private_network(mut self) -> Self {
         self.checking.isolation.private_network = true;
+        self
+    }
+
+    /// Lets checks, restarts and runs with faults change this real file or directory, which must
+    /// exist. All other files outside of the tested directory are read-only for them.
+    pub fn allow_write(mut self, path: impl AsRef<Path>) -> Self {
+        let path = path.as_ref().to_owned();
+        self.checking.sandbox.writable.push(path);
+        self
+    }
+
+    /// Runs checks, restarts and runs with faults unprotected, as a kernel without Landlock requires.
+    /// They may then write simulated damage into any of your files.
+    pub fn no_sandbox(mut self) -> Self {
+        self.checking.sandbox.is_off = true;
         self
     }
 

@@ -4,6 +4,7 @@
 #![allow(clippy::disallowed_methods)] // Real programs, real files.
 
 mod caller;
+pub mod changes;
 pub mod filter;
 pub mod ptrace;
 

@@ -8,6 +8,7 @@ mod disks;
 mod fault_fixes;
 mod faults;
 mod fixes;
+mod foreign;
 mod home;
 mod isolation;
 mod kills;
@@ -17,11 +18,13 @@ mod observe;
 mod old_or_new;
 mod originals;
 mod patterns;
+mod privacy;
 mod read_only;
 mod recorders;
 mod reports;
 mod restarts;
 mod resume;
+mod sandbox;
 mod servers;
 mod shell;
 mod tmpdir;
@@ -106,7 +109,7 @@ $(dirname $0)/save sync sync
     );
     shell.script("counted", "#!/bin/sh\necho >> $0.calls\n./check \"$@\"\n");
     let setup = "--setup 'head -c 40000 /dev/zero > noise'";
-    let line = format!("{setup} --jobs 1 --check ./counted");
+    let line = format!("{setup} --jobs 1 --allow-write . --check ./counted");
     let report = shell.test(&line, "./noisy", 0);
     let calls = fs::read_to_string(shell.path().join("counted.calls")).expect("calls");
     let (calls, checks) = (calls.lines().count() as u64, &report["checks"]);
@@ -194,7 +197,11 @@ fn a_search_that_stops_among_the_second_crashes_is_not_complete() {
     let check = "#!/bin/sh\ncase $LD_PRELOAD in */preload.so*) mkdir once && kill -INT $PPID; esac\n\
                  echo opened >> $1/log\n";
     shell.script("check", check);
-    let report = shell.test("--depth 2 --check ./check", "./save sync sync", 130);
+    let report = shell.test(
+        "--depth 2 --allow-write . --check ./check",
+        "./save sync sync",
+        130,
+    );
     assert_eq!(report["complete"], false, "{report}");
 }
 
@@ -211,7 +218,7 @@ fn ctrl_c_does_not_kill_the_server_and_leaves_a_report() {
                     { read -r _ < now; kill -INT 0; echo > sent; } > /dev/null 2>&1 &\nexec \"$@\"\n";
     shell.script("terminal", terminal);
     let stopped = shell.run_expecting(
-        "setsid -w ./terminal afterimage test --jobs 1 --server ./serve -- ./save : :",
+        "setsid -w ./terminal afterimage test --jobs 1 --allow-write . --server ./serve -- ./save : :",
         130,
     );
     let printed = String::from_utf8_lossy(&stopped.stdout);
@@ -227,7 +234,7 @@ fn a_check_that_sigterm_kills_is_not_a_finding() {
     let check = "#!/bin/sh\ncat $1/* > /dev/null\necho >> asked\n[ $(wc -l < asked) = 5 ] || exit 0\n\
                  kill $PPID\nuntil grep -q stopping log; do :; done\nkill $$\n";
     shell.script("check", check);
-    let options = "--jobs 1 --check ./check --shard 0/1 --json part.json";
+    let options = "--jobs 1 --allow-write . --check ./check --shard 0/1 --json part.json";
     shell.run_expecting(
         &format!("afterimage test {options} -- ./save : : 2> log"),
         143,
@@ -243,7 +250,7 @@ fn a_server_that_hangs_in_its_answer_is_killed_with_its_children() {
     require!(recorder());
     let shell = Shell::new();
     shell.script("serve", "#!/bin/sh\nprintf o\nflock -s lock sleep 30\n");
-    let line = "test --check-limit 200ms --server ./serve -- ./save : :";
+    let line = "test --check-limit 200ms --allow-write . --server ./serve -- ./save : :";
     shell.refuses(line, 2, "does not answer within 200ms");
     assert!(shell.run("flock -w 10 lock true").status.success());
 }
@@ -255,7 +262,11 @@ fn a_second_ctrl_c_leaves_no_server_running() {
     let shell = Shell::new();
     let serve = "#!/bin/sh\nexec 9> lock\nflock 9\nwhile kill -INT $PPID; do :; done\nsleep 30\n";
     shell.script("serve", serve);
-    shell.refuses("test --server ./serve -- ./save : :", 130, "Ctrl-C again");
+    shell.refuses(
+        "test --allow-write . --server ./serve -- ./save : :",
+        130,
+        "Ctrl-C again",
+    );
     assert!(shell.run("flock -w 10 lock true").status.success());
 }
 
@@ -448,7 +459,7 @@ fn each_error_is_explained_in_one_line() {
         "fails on the files as the program left them",
     );
     for call in ["2", "5"] {
-        let line = format!("test --jobs 1 --check ./flaky{call} -- ./save : :");
+        let line = format!("test --jobs 1 --allow-write . --check ./flaky{call} -- ./save : :");
         check(&line, 3, "differ from run to run");
     }
     let line = "test --server ./talk -- ./save : :";

@@ -21,7 +21,6 @@ use super::runner::Method;
 use super::written::WrittenCheck;
 use super::{Budget, Explore, Trouble, Verdict};
 use crate::lock;
-use crate::outside::Reached;
 use crate::recording::Recording;
 
 pub(crate) struct Checker<'a> {
@@ -85,12 +84,12 @@ impl<'a> Checker<'a> {
         self.oracle.begin(files, &verdict)
     }
 
-    /// Fails if no verdict so far can be trusted: the recording's bytes could not be read, or a check
-    /// without namespaces has changed the user's own files.
+    /// Fails if no verdict so far can be trusted: the recording's bytes could not be read, or the
+    /// sandbox has refused a check.
     pub fn verify(&self) -> Result<(), Trouble> {
         verify_bytes(self.recording).map_err(Trouble::Play)?;
         let executor = self.oracle.executor();
-        executor.map_or(Ok(()), Executor::verify_originals)
+        executor.map_or(Ok(()), Executor::verify_sandbox)
     }
 
     pub fn set_aside(&self) -> u64 {
@@ -123,14 +122,6 @@ impl<'a> Checker<'a> {
     pub fn matched(&self) -> BTreeSet<String> {
         let matches = lock(&self.matches);
         matches.values().flatten().copied().cloned().collect()
-    }
-
-    /// What the checks have changed outside of their directory.
-    pub fn reached(&self) -> Reached {
-        self.oracle
-            .executor()
-            .map(Executor::reached)
-            .unwrap_or_default()
     }
 
     pub fn slow_checks(&self) -> u64 {

@@ -4,7 +4,6 @@
 use std::ffi::OsString;
 use std::fmt;
 use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use afterimage_disk::disk::{Profile, SimFs};
@@ -14,6 +13,7 @@ use super::observe::{Lines, Observer};
 use super::old_or_new::OldOrNew;
 use crate::originals::{CACHES, is_in_cache};
 use crate::recording::{Player, Recording, prepare};
+use crate::sandbox::SandboxOptions;
 
 /// How crash states are checked, beyond what [`Explore`](crate::Explore) says.
 #[derive(Debug, Clone, Default)]
@@ -26,12 +26,11 @@ pub struct Checking {
     pub comparison: Option<Comparison>,
     /// Variables that a command gets, in addition to those of this process.
     pub environment: Vec<(OsString, OsString)>,
-    /// The files and directories that were copied for the program. A command can't change them.
-    pub originals: Vec<PathBuf>,
     /// [`Comparison::OldOrNew`] accepts a missing or incomplete file if the data has another name.
     pub allow_backups: bool,
     /// The names of the files and directories that it ignores. `None`: the usual caches.
     pub caches: Option<Vec<String>>,
+    pub(crate) sandbox: SandboxOptions,
     pub(crate) later_saves: LaterSaves,
 }
 

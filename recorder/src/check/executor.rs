@@ -3,15 +3,13 @@
 
 mod trial;
 
-use std::io;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
+use std::sync::{Mutex, OnceLock, PoisonError, RwLock};
 
 use afterimage_disk::disk::SimFs;
 
-use super::isolation::{Jobs, WITHOUT_NAMESPACES};
+use super::jobs::{JobRecorder, Jobs};
 use super::observe::Observation;
 use super::oracle::{Caveats, Halt, unless_halted};
 use super::runner::Method;
@@ -19,13 +17,9 @@ use super::state_dir::StateDir;
 use super::states::{Slot, StateFiles};
 use super::verdicts::Verdicts;
 use super::{Budget, Check, CheckRunner, Checking, Explore, Trouble, View};
-use crate::home::{RealHome, UserPlaces};
 use crate::lock;
-use crate::originals::{Originals, namesakes};
-use crate::outside::{Outside, Reached};
 use crate::recording::Recording;
-use crate::seccomp::NO_SECCOMP;
-use crate::sys::variable;
+use crate::sandbox::Refusal;
 use crate::tmpdir;
 
 pub(crate) struct Executor<'a> {
@@ -48,10 +42,8 @@ pub(crate) struct Executor<'a> {
     /// How many checks timed out, and passed when they were repeated.
     slow_checks: AtomicU64,
     has_timed_out: AtomicBool,
-    /// Notes what the checks change elsewhere. It refuses nothing: their namespaces do that.
-    outside: Arc<Outside>,
-    /// Whether the calls of some job can't be seen.
-    is_unwatched: AtomicBool,
+    /// The first check that the sandbox has refused, and what it was called.
+    refused: OnceLock<(&'static str, Refusal)>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -76,15 +68,11 @@ impl<'a> Executor<'a> {
     ) -> Result<Self, Trouble> {
         let files = StateFiles::new(recording)?;
         let is_closure = matches!(method, Method::Check(Check::Function(_), _));
-        let originals = original_paths(&explore.check, checking, recording);
-        let root = files.root.path();
-        let jobs = Jobs::new(is_closure, checking.isolation, originals, recording, root);
-        let outside = user_places(checking)
-            .and_then(|user| Outside::beyond(Originals::default(), jobs.directories(), user));
-        let outside = outside.map_err(|source| Trouble::LayOut {
-            dir: root.to_owned(),
-            source,
-        })?;
+        if !is_closure {
+            checking.sandbox.verify()?;
+        }
+        let (sandbox, root) = (checking.sandbox.clone(), files.root.path());
+        let jobs = Jobs::new(is_closure, checking.isolation, sandbox, recording, root);
         Ok(Executor {
             method,
             explore,
@@ -99,17 +87,16 @@ impl<'a> Executor<'a> {
             failure_in_namespaces: OnceLock::new(),
             slow_checks: AtomicU64::new(0),
             has_timed_out: AtomicBool::new(false),
-            outside: Arc::new(outside),
-            is_unwatched: AtomicBool::new(false),
+            refused: OnceLock::new(),
         })
     }
 
-    pub fn verify_originals(&self) -> Result<(), Trouble> {
-        let verified = self.jobs.verify_originals();
-        verified.map_err(|source| Trouble::Start {
-            command: "the check".to_owned(),
-            source,
-        })
+    /// Fails if the sandbox has refused any check, even one whose result the search did not need.
+    pub fn verify_sandbox(&self) -> Result<(), Trouble> {
+        match self.refused.get().cloned() {
+            Some((who, refusal)) => Err(Trouble::WritesOutside { who, refusal }),
+            None => Ok(()),
+        }
     }
 
     pub fn slow_checks(&self) -> u64 {
@@ -126,13 +113,7 @@ impl<'a> Executor<'a> {
         });
         let clash = self.clash.get().filter(|_| self.explore.options.jobs > 1);
         let clash = clash.map(|why| format!("checks ran one at a time: {why}"));
-        let unwatched = self.is_unwatched.load(Ordering::Relaxed).then(|| {
-            format!(
-                "{WITHOUT_NAMESPACES} a seccomp filter, so their changes outside of the recorded \
-                 directory are not seen"
-            )
-        });
-        let notes = [self.jobs.note(), unwatched, clash];
+        let notes = [self.jobs.note(), clash];
         Caveats {
             left_out: Vec::new(),
             warnings: Vec::from_iter(not_isolated),
@@ -153,51 +134,19 @@ impl<'a> Executor<'a> {
         Ok(seen.verdict.is_ok() || seen.timeout().is_some())
     }
 
-    /// Watches the runs of the program itself, whose files are in `recorded`. As in the recorded
-    /// run, their changes of the originals are refused.
-    pub fn outside_of_program(&self, recorded: &Path) -> io::Result<Outside> {
-        let inside = self.jobs.directories().chain([recorded]);
-        Outside::beyond(
-            self.jobs.originals_now(),
-            inside,
-            user_places(self.checking)?,
-        )
-    }
-
-    /// The files outside of their directory that the checks have changed.
-    pub fn reached(&self) -> Reached {
-        self.outside.reached().without_scratch_files()
-    }
-
-    /// A runner with a job of its own, whose calls `outside` sees. Its commands preload `library`.
+    /// A runner with a job of its own. Its commands preload `library`.
     pub fn runner(
         &self,
         library: Option<PathBuf>,
-        outside: Option<&Arc<Outside>>,
-        runs_program: bool,
+        recorder: JobRecorder<'_>,
     ) -> Result<CheckRunner<'a>, Trouble> {
-        let environment = &self.checking.environment;
-        let mut probe = Command::new("");
-        probe.envs(environment.iter().cloned());
-        let listened = outside.filter(|_| variable(&probe, NO_SECCOMP).is_none());
-        let job = self
-            .jobs
-            .start(listened, runs_program)
-            .map_err(|source| Trouble::Start {
-                command: "the check's supervisor".to_owned(),
-                source,
-            })?;
-        if outside.is_some()
-            && job
-                .supervisor
-                .as_ref()
-                .is_some_and(|it| !it.is_listened_to())
-        {
-            self.is_unwatched.store(true, Ordering::Relaxed);
-        }
+        let job = self.jobs.start(recorder).map_err(|source| Trouble::Start {
+            command: "the check's supervisor".to_owned(),
+            source,
+        })?;
         Ok(CheckRunner::new(
             self.method.clone(),
-            environment,
+            &self.checking.environment,
             job,
             library,
         ))
@@ -208,9 +157,8 @@ impl<'a> Executor<'a> {
             self.method,
             Method::Check(Check::Server(_) | Check::Function(_), _)
         );
-        let is_restart = matches!(self.method, Method::Check(Check::Restart(_), _));
         Ok(Slot {
-            runner: self.runner(/* library */ None, Some(&self.outside), is_restart)?,
+            runner: self.runner(/* library */ None, JobRecorder::default())?,
             files: StateDir::new(lives_on),
         })
     }
@@ -223,6 +171,9 @@ impl<'a> Executor<'a> {
         let mut slot = idle.map_or_else(|| self.new_slot(), Ok)?;
         let result = work(&mut slot);
         lock(&self.idle).push(slot);
+        if let Err(Trouble::WritesOutside { who, refusal }) = &result {
+            self.refused.get_or_init(|| (who, refusal.clone()));
+        }
         result
     }
 
@@ -355,29 +306,5 @@ impl<'a> Executor<'a> {
         for slot in lock(&self.idle).iter_mut() {
             slot.runner.end_server();
         }
-    }
-}
-
-fn user_places(checking: &Checking) -> io::Result<Option<UserPlaces>> {
-    let places = UserPlaces {
-        home: RealHome::find(&checking.environment),
-        current_dir: std::env::current_dir()?,
-    };
-    Ok((!checking.isolation.has_home).then_some(places))
-}
-
-/// The user's own files, which the check must not change.
-fn original_paths(check: &Check, checking: &Checking, recording: &Recording) -> Vec<PathBuf> {
-    if !checking.originals.is_empty() {
-        checking.originals.clone()
-    } else if recording.has_copies() {
-        // A recording does not say where its files came from, but most keep their paths.
-        let top = recording.before.iter().filter(|it| !it.path.contains('/'));
-        top.map(|it| it.path.clone().into()).collect()
-    } else if checking.comparison.is_some() || matches!(check, Check::Restart(_)) {
-        // Unlike a written check, these are not told where the files are.
-        namesakes(&recording.before, Path::new("")).collect()
-    } else {
-        Vec::new()
     }
 }

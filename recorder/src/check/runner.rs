@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use afterimage_disk::panics;
 
-use super::isolation::Job;
+use super::jobs::Job;
 use super::message::Rejection;
 use super::observe::{self, Observation, Observer, Output};
 use super::process::{deadline_after, failure_in, failure_or, failure_with, wait};
@@ -21,6 +21,7 @@ use super::server::{Answer, Server};
 use super::{Check, Trouble, Verdict};
 use crate::recording::{End, Recording};
 use crate::run::{Workplace, print_at_once};
+use crate::sandbox::Sandbox;
 use crate::supervisor::Supervisor;
 use crate::sys::now;
 use crate::{home, mount, tmpdir};
@@ -31,6 +32,16 @@ pub(super) enum Method<'a> {
     /// With the recording, whose program a restart runs.
     Check(&'a Check, &'a Recording),
     Observe(Arc<Observer<'a>>),
+}
+
+impl Method<'_> {
+    fn name(&self) -> &'static str {
+        match self {
+            Method::Observe(_) => "the observer",
+            Method::Check(Check::Restart(_), _) => "the restarted program",
+            Method::Check(..) => "the check",
+        }
+    }
 }
 
 /// How a run of the tested program on a state went.
@@ -130,6 +141,11 @@ impl<'a> CheckRunner<'a> {
                 verdict.map_err(|message| Rejection::new(&message))
             }
         };
+        // Whatever a command does after a refused call says nothing about the files.
+        if let Some(refusal) = self.sandbox().and_then(|sandbox| sandbox.refusal()) {
+            let who = self.method.name();
+            return Err(Trouble::WritesOutside { who, refusal });
+        }
         if let Some(place) = &place {
             let dir = seen.to_owned();
             place
@@ -164,7 +180,7 @@ impl<'a> CheckRunner<'a> {
             if tmpdir::is_recorded(recording) {
                 command.env("TMPDIR", seen.join(tmpdir::NAME));
             }
-            let mut errors = tempfile::tempfile()?;
+            let mut errors = self.output_file()?;
             let began = now();
             let status = self.in_view(dir, |mount| {
                 let streams = [input.as_fd(), output.as_fd(), errors.as_fd()];
@@ -215,6 +231,15 @@ impl<'a> CheckRunner<'a> {
         supervisor.map_or(Ok(None), |it| it.inner_process())
     }
 
+    pub fn sandbox(&self) -> Option<&Arc<Sandbox>> {
+        self.job.sandbox.as_ref()
+    }
+
+    fn output_file(&self) -> io::Result<File> {
+        let sandbox = self.sandbox();
+        sandbox.map_or_else(tempfile::tempfile, |sandbox| sandbox.output_file())
+    }
+
     /// The next state starts a new server, if the check is one.
     pub fn end_server(&mut self) {
         self.server = None;
@@ -228,6 +253,7 @@ impl<'a> CheckRunner<'a> {
         }
         command.envs(self.environment.iter().cloned());
         command.env("AFTERIMAGE_JOB", self.job.number.to_string());
+        command.envs(self.sandbox().map(|sandbox| ("TMPDIR", sandbox.tmpdir())));
         command.envs(self.job.tmpdir.iter().map(|dir| ("TMPDIR", dir)));
         if let Some(library) = &self.library {
             mount::preload(library, command);
@@ -244,7 +270,7 @@ impl<'a> CheckRunner<'a> {
         limit: Duration,
     ) -> io::Result<Verdict> {
         let supervisor = self.prepare(&mut command, self.seen(dir));
-        let mut output = tempfile::tempfile()?;
+        let mut output = self.output_file()?;
         self.in_view(dir, |mount| {
             let streams = [input.as_fd(), output.as_fd(), output.as_fd()];
             wait(
@@ -267,8 +293,8 @@ impl<'a> CheckRunner<'a> {
         let from = std::env::current_dir()?;
         let mut command = observe::command(observer.command, &from, seen, &observer.paths);
         let supervisor = self.prepare(&mut command, seen);
-        let (input, output) = (no_input()?, tempfile::tempfile()?);
-        let mut errors = tempfile::tempfile()?;
+        let (input, output) = (no_input()?, self.output_file()?);
+        let mut errors = self.output_file()?;
         let verdict = self.in_view(dir, |mount| {
             let streams = [input.as_fd(), output.as_fd(), errors.as_fd()];
             // With the status in the message, equal failures have ended alike.
@@ -294,6 +320,9 @@ impl<'a> CheckRunner<'a> {
         dir: &Path,
         check: impl FnOnce(Option<&Path>) -> io::Result<T>,
     ) -> io::Result<T> {
+        if let Some(sandbox) = self.sandbox() {
+            sandbox.clear_tmpdir()?;
+        }
         match &self.job.view {
             Some(view) => view.with(dir, check),
             None => check(None),
@@ -312,7 +341,8 @@ impl<'a> CheckRunner<'a> {
             server
         } else {
             let mut command = shell(check);
-            Server::start(self.prepare(&mut command, self.seen(&link)), &command)?
+            let supervisor = self.prepare(&mut command, self.seen(&link));
+            Server::start(supervisor, &command, self.output_file()?)?
         };
         server.ask(dir, acks, limit)
     }

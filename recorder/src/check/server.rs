@@ -38,8 +38,12 @@ pub(super) enum Answer {
 }
 
 impl Server {
-    pub fn start(supervisor: &Arc<Supervisor>, command: &Command) -> io::Result<Self> {
-        let errors = tempfile::tempfile()?;
+    /// `errors`: an empty file for its standard error.
+    pub fn start(
+        supervisor: &Arc<Supervisor>,
+        command: &Command,
+        errors: File,
+    ) -> io::Result<Self> {
         // With `APPEND`, the server writes at the start again after `ask` has emptied the file.
         fcntl_setfl(&errors, OFlags::APPEND)?;
         let ((input, questions), (answers, output)) = (io::pipe()?, io::pipe()?);

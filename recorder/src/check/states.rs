@@ -17,7 +17,7 @@ use super::stale_locks::Locks;
 use super::state_dir::StateDir;
 use super::{CheckRunner, Trouble};
 use crate::recording::{Recording, Rights};
-use crate::scratch::ScratchDir;
+use crate::scratch::{ScratchDir, mode_for_copies};
 
 pub(crate) struct StateFiles<'a> {
     pub(super) root: ScratchDir,
@@ -142,7 +142,7 @@ impl<'a> StateFiles<'a> {
 /// A temporary directory. It is in memory, if possible: thousands of states are written there.
 fn scratch(recording: &Recording) -> io::Result<TempDir> {
     let mut new = tempfile::Builder::new();
-    new.prefix("afterimage-");
+    new.prefix("afterimage-").permissions(mode_for_copies());
     if let Some(dir) = crate::limits::dir_for_large_states(recording.byte_count()) {
         return new.tempdir_in(dir);
     }

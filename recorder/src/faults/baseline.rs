@@ -179,7 +179,6 @@ impl<'a> Baseline<'a> {
         tally.known += checks.checker.set_aside();
         tally.matched.extend(checks.checker.matched());
         tally.slow_checks += checks.checker.slow_checks();
-        tally.reached.extend(checks.checker.reached());
         result
     }
 

@@ -15,11 +15,11 @@ use super::inject::Injector;
 use super::target::{Planned, Target, can_fail, is_sync};
 use super::{FaultSearch, Stop, describe};
 use crate::capture::{Call, CallKind, Decision, FaultHook};
-use crate::check::{Budget, Explore};
+use crate::check::{Budget, Explore, Trouble};
 use crate::lock;
-use crate::outside::Reached;
 use crate::recording::{Frame, Op, Recording};
 use crate::run::{Program, RecordError, Recorder, Run, RunOptions, Session};
+use crate::sandbox::Sandbox;
 use crate::sys::now;
 
 /// A run that takes ten times as long as without a fault, and this much more, may hang. It is then
@@ -39,8 +39,7 @@ pub(super) struct Launcher<'a> {
     checks_restarts: bool,
     /// The stacks that have been resolved so far.
     stacks: RefCell<Vec<Vec<Frame>>>,
-    /// What all runs so far have changed outside of their directory.
-    pub reached: RefCell<Reached>,
+    sandbox: Option<Arc<Sandbox>>,
 }
 
 /// A run of the program and its restart, in one recording.
@@ -101,6 +100,7 @@ impl<'a> Launcher<'a> {
     pub fn new(
         search: &FaultSearch<'a>,
         recorder: &'a Recorder,
+        sandbox: Option<Arc<Sandbox>>,
         budget: &'a Budget<'a>,
         stop: &'a AtomicBool,
     ) -> Self {
@@ -114,7 +114,7 @@ impl<'a> Launcher<'a> {
             restarts: true,
             checks_restarts: search.checking.may_restart(),
             stacks: RefCell::default(),
-            reached: RefCell::default(),
+            sandbox,
         }
     }
 
@@ -163,7 +163,7 @@ impl<'a> Launcher<'a> {
         let (short, long) = self.time_limits();
         let time_limit = if self.checks_restarts { long } else { short };
         let restart = self.restart(&mut session, time_limit)?;
-        let recording = self.finish(session)?;
+        let recording = session.finish()?;
         // Too few calls would make a pass mean little. Some programs vary, so this is lenient.
         let (now, then) = (first.events.len(), recorded.events.len());
         if 2 * now < then {
@@ -190,7 +190,7 @@ impl<'a> Launcher<'a> {
         let mut session =
             self.prepare(Box::new(|_| Decision::Proceed), /* with_reads */ false)?;
         self.start(&mut session, self.time_limits().1)?;
-        Ok(self.finish(session)?)
+        Ok(session.finish()?)
     }
 
     /// A run without a fault, and its restart. With `kill_after`, the first process is killed at its
@@ -205,7 +205,7 @@ impl<'a> Launcher<'a> {
         let first = self.start(&mut session, time_limit)?;
         let restart = Some(self.restart(&mut session, time_limit)?);
         Ok(FaultRun {
-            recording: self.finish(session)?,
+            recording: session.finish()?,
             first,
             restart,
             fault: None,
@@ -293,7 +293,7 @@ impl<'a> Launcher<'a> {
             );
         let restart = (may_restart && keeps_cache).then(|| self.restart(&mut session, limit));
         let mut restart = restart.transpose()?;
-        let recording = self.finish(session)?;
+        let recording = session.finish()?;
         // As in the messages of checks: the path differs from run to run.
         if let Some(dir) = recording.directory() {
             for process in std::iter::once(&mut first).chain(&mut restart) {
@@ -321,16 +321,20 @@ impl<'a> Launcher<'a> {
         if !self.budget.has_time() {
             return Err(Stop::Stopped);
         }
-        let session = self.recorder.prepare(self.program, self.stop)?;
-        let mut session = session.ok_or(Stop::Stopped)?;
+        let session = self.recorder.prepare(self.program, self.stop);
+        self.require_no_refusal()?;
+        let mut session = session?.ok_or(Stop::Stopped)?;
         session.set_hook(hook, with_reads);
         Ok(session)
     }
 
-    fn finish(&self, session: Session<'_>) -> Result<Recording, RecordError> {
-        let reached = session.reached().without_scratch_files();
-        self.reached.borrow_mut().extend(reached);
-        session.finish()
+    /// Whatever a program does after a refused call is not its answer to a fault.
+    fn require_no_refusal(&self) -> Result<(), Stop> {
+        let refusal = self.sandbox.as_ref().and_then(|sandbox| sandbox.refusal());
+        let who = "the program or its setup";
+        refusal.map_or(Ok(()), |refusal| {
+            Err(Trouble::WritesOutside { who, refusal }.into())
+        })
     }
 
     /// The disk is healthy again, and has space.
@@ -347,6 +351,7 @@ impl<'a> Launcher<'a> {
             stdin: Some(crate::run::repeated_input().map_err(RecordError::Io)?),
         };
         let run = session.run(self.program, options, self.stop)?;
+        self.require_no_refusal()?;
         // Ctrl-C reaches the program too, which must not look like its answer to the fault.
         if self.budget.is_cancelled() {
             return Err(Stop::Stopped);

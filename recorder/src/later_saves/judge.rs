@@ -20,7 +20,6 @@ use super::sample::{LastEvent, Sampled, Tear};
 use super::{Stop, Untested, reference};
 use crate::check::{Checker, Explore};
 use crate::faults::{Saved, Saves};
-use crate::omission::Omission;
 use crate::recording::Recording;
 
 pub(super) enum Outcome {
@@ -87,9 +86,6 @@ pub(super) struct Judge<'a, 'c> {
 
 impl<'a> Judge<'a, '_> {
     pub fn outcome(&mut self, state: &Sampled) -> Result<Outcome, Stop> {
-        if self.rerunner.reached().has_changed_any() {
-            return Err(Stop::LeftOut(Omission::LaterSavesChangeOutside));
-        }
         let outcome = self.outcome_as_sampled(state)?;
         // A finding must not blame a tear that makes no difference.
         if matches!(outcome, Outcome::Harmed(_)) && state.tear != Tear::None {

@@ -14,7 +14,6 @@ use super::{Stop, reference};
 use crate::check::{Checker, Executor, Explore, ProgramRun, Trouble, View};
 use crate::faults::{Point, Saves, moment, moments};
 use crate::omission::Omission;
-use crate::outside::Reached;
 use crate::recording::{End, Recording};
 use crate::state_recorder::{Recorded, StateRecorder};
 
@@ -146,10 +145,6 @@ impl<'a, 'c> Rerunner<'a, 'c> {
         })
     }
 
-    pub fn reached(&self) -> Reached {
-        self.states.reached()
-    }
-
     pub fn end(self) -> Result<(), Trouble> {
         self.states.end()
     }
@@ -205,8 +200,9 @@ impl<'a, 'c> Rerunner<'a, 'c> {
             return Err(Stop::OutOfTime);
         }
         // Whatever the program does after a refused call is not its own fault.
-        if self.reached().has_refused_any() {
-            return Err(Stop::LeftOut(Omission::LaterSavesChangeOutside));
+        if let Some(refusal) = self.states.refusal() {
+            let omission = Omission::LaterSavesChangeOutside(refusal.to_string());
+            return Err(Stop::LeftOut(omission));
         }
         let unseen = "ptrace did not see all that it did".to_owned();
         let changes = changes.ok_or(Stop::LeftOut(Omission::LaterSavesUnrecorded(unseen)))?;

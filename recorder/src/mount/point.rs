@@ -1,7 +1,6 @@
 //! Creates the temporary directory for the recorded ones, and removes it at the end.
 
 use std::io::{self, Write};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Child;
 
@@ -52,8 +51,7 @@ impl MountPoint {
     fn watched_by(script: &str) -> io::Result<MountPoint> {
         let dir = tempfile::Builder::new()
             .prefix("afterimage-")
-            // The program may run as another user.
-            .permissions(std::fs::Permissions::from_mode(0o755))
+            .permissions(crate::scratch::mode_for_copies())
             .tempdir_in(parent()?)?;
         let base = dir.path().to_owned();
         std::fs::create_dir(files(&base))?;

@@ -14,11 +14,13 @@ use crate::capture::tree::{New, ROOT, Tree};
 use crate::capture::{Changes, Show, notes::Note, owner};
 use crate::listener::Listener;
 use crate::mount::{self, Mount};
-use crate::outside::{Outside, read_real_link};
+use crate::outside::Outside;
 use crate::recording::{Detail, End, Existing, Recording};
+use crate::sandbox::{OwnMount, Sandbox};
 use crate::supervisor::Supervisor;
 use crate::tmpdir;
 use crate::trace::{self, Scratch};
+use crate::tracee::changes::read_real_link;
 
 /// Chooses the back end where nothing else does.
 const VARIABLE: &str = "AFTERIMAGE_RECORDER";
@@ -124,12 +126,14 @@ impl Capture {
         })
     }
 
-    /// The directory that contains the recorded ones.
-    pub fn path(&self) -> PathBuf {
-        match self {
+    /// The temporary directory of the back end, below which the recorded ones are.
+    pub fn base(&self) -> PathBuf {
+        let mut path = match self {
             Capture::Fuse(mount) => mount.path(),
             Capture::Ptrace(scratch, _) => scratch.path(),
-        }
+        };
+        path.pop();
+        path
     }
 
     /// What a recorded program has to preload. Without it, FUSE misses some of libc's syncs.
@@ -178,6 +182,21 @@ impl Dir<'_> {
             Dir::Fuse(dir, _) => dir.output(/* show */ None),
             Dir::Ptrace(dir, ..) => dir.output(/* show */ None),
         }
+    }
+
+    /// Tells a sandbox how to read the links in this directory, which its commands see at `seen`.
+    pub fn describe_to(&self, sandbox: &Sandbox, seen: &Path) -> io::Result<()> {
+        if let Dir::Fuse(dir, mount) = self {
+            let name = dir.path().file_name().expect("it is in the mount");
+            let root = mount.path().canonicalize()?;
+            sandbox.set_mount(OwnMount {
+                dir: root.join(name),
+                root,
+                seen: seen.to_owned(),
+                read_link: Box::new(mount.link_reader()?),
+            });
+        }
+        Ok(())
     }
 
     /// Makes the directory of [`tmpdir`], without an event.

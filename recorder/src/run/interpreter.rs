@@ -45,13 +45,20 @@ pub struct CodePaths {
     pub loaded: Vec<usize>,
 }
 
+fn interpreter(program: &OsStr) -> Option<&'static Interpreter> {
+    let name = Path::new(program).file_name()?.to_string_lossy();
+    let name = name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
+    INTERPRETERS.iter().find(|it| it.names.contains(&name))
+}
+
+pub fn is_interpreter(program: &OsStr) -> bool {
+    interpreter(program).is_some()
+}
+
 /// `from`: where relative paths start.
 pub fn code_paths(program: &OsStr, arguments: &[OsString], from: &Path) -> CodePaths {
     let mut found = CodePaths::default();
-    let name = Path::new(program).file_name().unwrap_or_default();
-    let name = name.to_string_lossy();
-    let name = name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
-    let Some(interpreter) = INTERPRETERS.iter().find(|it| it.names.contains(&name)) else {
+    let Some(interpreter) = interpreter(program) else {
         return found;
     };
     let mut arguments = arguments.iter().enumerate();

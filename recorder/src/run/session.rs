@@ -23,8 +23,9 @@ use crate::capture::guard::{self, Guard};
 use crate::capture::notes::refusals;
 use crate::home::{self, RealHome, UserPlaces};
 use crate::originals::{Originals, namesakes};
-use crate::outside::{Outside, Reached};
+use crate::outside::Outside;
 use crate::recording::{BackedRecording, Detail, Disks, End, Existing, Recording};
+use crate::sandbox::{Sandbox, SandboxError, SandboxOptions};
 use crate::source::Sampler;
 use crate::tmpdir;
 use crate::{lock, sys};
@@ -43,6 +44,9 @@ pub struct Recorder {
     pub defers_stacks: bool,
     /// Programs get a `$TMPDIR` on the recorded disk.
     pub(crate) has_tmpdir: bool,
+    /// The user has not asked for the runs, so `sandbox` decides what they may change.
+    is_unasked: bool,
+    sandbox: Option<Arc<Sandbox>>,
     /// Paths in the recorded directories, each with the user's name for it. Later ones take priority.
     own_paths: Mutex<Vec<(PathBuf, PathBuf)>>,
 }
@@ -101,8 +105,32 @@ impl Recorder {
             is_setup_quiet: false,
             defers_stacks: false,
             has_tmpdir: false,
+            is_unasked: false,
+            sandbox: None,
             own_paths: Mutex::default(),
         })
+    }
+
+    /// Puts all later runs and their setups into a sandbox, and returns it unless it is turned off.
+    pub(crate) fn confine(
+        &mut self,
+        options: &SandboxOptions,
+    ) -> Result<Option<Arc<Sandbox>>, SandboxError> {
+        let base = self.capture.base();
+        let own = Vec::from_iter([&*base].into_iter().chain(self.sampler.hook_dir()));
+        self.sandbox = options.sandbox(&own)?;
+        self.is_unasked = true;
+        Ok(self.sandbox.clone())
+    }
+
+    fn outside(
+        &self,
+        originals: impl Iterator<Item = PathBuf>,
+        dir: &Dir<'_>,
+        user: Option<UserPlaces>,
+    ) -> io::Result<Arc<Outside>> {
+        let originals = Originals::new(originals.filter(|_| !self.is_unasked));
+        Outside::new(originals, self.sandbox.clone(), dir.path(), user).map(Arc::new)
     }
 
     /// Makes an empty directory, and runs the program's setup in it. `None`: it was stopped.
@@ -113,6 +141,10 @@ impl Recorder {
     ) -> Result<Option<Session<'_>>, RecordError> {
         let disks = Disks::new(&program.disks).map_err(io::Error::from)?;
         let dir = self.capture.put(&[], Arc::default())?;
+        if let Some(sandbox) = &self.sandbox {
+            sandbox.clear_tmpdir()?;
+            dir.describe_to(sandbox, dir.path())?;
+        }
         let from = relative_to(program)?;
         let real_home = RealHome::find(&program.environment);
         let no_home = RealHome::default();
@@ -142,17 +174,7 @@ impl Recorder {
             current_dir: from.clone(),
         });
         if let Some(setup) = &program.setup {
-            let mut command = program::shell(setup, &from);
-            // Printed lines count as promises of durability, so keep the setup's out of the recording.
-            command
-                .current_dir(dir.path())
-                .envs(home::variables(dir.path()).filter(|_| program.has_home))
-                .envs(program.setup_environment.iter().cloned())
-                .stdin(Stdio::null())
-                .stdout(io::stderr());
-            if self.is_setup_quiet {
-                command.stdout(Stdio::null()).stderr(Stdio::null());
-            }
+            let command = self.setup_command(setup, program, &from, dir.path());
             // With ptrace, the setup writes to a real directory that nothing follows yet.
             let is_real = matches!(self.capture, Capture::Ptrace(..));
             let real = guard.as_ref().filter(|_| is_real);
@@ -163,9 +185,8 @@ impl Recorder {
                 }
                 stop.load(Ordering::Relaxed) || guard::result(&guard).is_err()
             };
-            let outside = Outside::new(Originals::new(originals()), dir.path(), user.clone());
-            let outside = Arc::new(outside?);
-            let watched = (!program.copies.is_empty()).then(|| outside.clone());
+            let outside = self.outside(originals(), &dir, user.clone())?;
+            let watched = outside.may_refuse().then(|| outside.clone());
             let (end, _) = dir.run_untraced(command, setup, watched, &must_stop)?;
             outside.verify()?;
             guard::result(&guard)?;
@@ -189,20 +210,37 @@ impl Recorder {
         }
         // Drops the setup's events. The files that it left are the recording's initial state.
         let before = dir.with_tree(|tree| tree.restart()).unwrap_or_default();
-        let originals = Originals::new(namesakes(&before, &from).chain(originals()));
-        let outside = Outside::new(originals, dir.path(), user)?;
+        let outside = self.outside(namesakes(&before, &from).chain(originals()), &dir, user)?;
         let text = |word: &OsString| word.to_string_lossy().into_owned();
         Ok(Some(Session {
             recorder: self,
             dir,
             has_copies: program.has_copies,
-            outside: Arc::new(outside),
+            outside,
             command: program.command.iter().map(text).collect(),
             before,
             disks,
             guard,
             end: End::Stopped,
         }))
+    }
+
+    fn setup_command(&self, setup: &str, program: &Program, from: &Path, dir: &Path) -> Command {
+        let mut command = program::shell(setup, from);
+        // Printed lines count as promises of durability, so keep the setup's out of the recording.
+        command
+            .current_dir(dir)
+            .envs(home::variables(dir).filter(|_| program.has_home))
+            .envs(program.setup_environment.iter().cloned())
+            .stdin(Stdio::null())
+            .stdout(io::stderr());
+        if self.is_setup_quiet {
+            command.stdout(Stdio::null()).stderr(Stdio::null());
+        }
+        if let Some(sandbox) = &self.sandbox {
+            sandbox.confine(&mut command);
+        }
+        command
     }
 
     /// The stacks of all recordings so far, by their ID.
@@ -254,6 +292,9 @@ impl Session<'_> {
         let mut command = command.ok_or(RecordError::NoProgram)?;
         command.envs(home::variables(dir.path()).filter(|_| program.has_home));
         command.envs(program.environment.iter().cloned());
+        if let Some(sandbox) = &self.recorder.sandbox {
+            sandbox.confine(&mut command);
+        }
         if self.recorder.has_tmpdir {
             command.env("TMPDIR", dir.path().with_extension(tmpdir::EXTENSION));
         }
@@ -314,10 +355,6 @@ impl Session<'_> {
         let dir = own.map_or_else(std::env::temp_dir, |(_, dir)| dir.into());
         let dir = tmpdir::on_filesystem_of(&relative_to(program)?, &dir);
         Ok(self.disks.is_empty() && dir.is_some_and(|dir| self.outside.has_crossed_to(&dir)))
-    }
-
-    pub(crate) fn reached(&self) -> Reached {
-        self.outside.reached()
     }
 
     pub fn finish(self) -> Result<Recording, RecordError> {

@@ -8,45 +8,57 @@
 #![allow(unsafe_code)]
 #![deny(clippy::undocumented_unsafe_blocks)]
 
-use std::ffi::{CStr, c_char, c_int};
+use std::ffi::{CStr, c_char, c_int, c_void};
 use std::io::{self, IoSliceMut, Read};
 use std::mem::{MaybeUninit, zeroed};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::ptr::null_mut;
+use std::sync::atomic::{AtomicI32, Ordering};
 
 use rustix::fs::{Mode, OFlags, RawDir, open};
 use rustix::io::Errno;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
-use rustix::process::{Pid, Signal, WaitOptions, chdir, getpid, kill_process, wait};
+use rustix::process::{Pid, Signal, WaitOptions, chdir, getpid, kill_process, wait, waitpid};
 
 use super::reaper::{Reaper, reply};
 use super::{Header, Namespaces, STOP};
+use crate::sandbox::{Rules, Ruleset};
 use crate::sys::checked;
 use crate::{handover, seccomp};
 
 /// The size of a request's strings. By default, Linux passes no more to a program.
 pub const STRINGS_LEN_MAX: usize = 2 << 20;
 const STRINGS_MAX: usize = 1 << 16;
+/// The stack of a check before its `exec`. For a script without `#!`, libc copies the arguments to it.
+const STACK_LEN: usize = 1 << 20;
+
+/// What keeps the checks of a job from the rest of the system.
+#[derive(Clone, Copy)]
+pub struct Confinement<'a> {
+    pub namespaces: Option<&'a Namespaces>,
+    /// They apply only to the checks, because a process under Landlock can't mount.
+    pub rules: Option<&'a Rules>,
+    pub filter: Option<&'a [libc::sock_filter]>,
+}
 
 /// Memory for one request, allocated before the fork.
 struct Buffers {
     strings: Vec<u8>,
     /// The arguments, a null pointer, the environment, and another one. It never grows.
     pointers: Vec<*mut c_char>,
+    /// The type has the alignment of a stack.
+    stack: Vec<u128>,
 }
 
 /// Starts a supervisor that is connected to `socket`, and returns its outer process.
 ///
-/// With a `filter`, its first reply is followed by the filter's listener, or by an error.
-pub fn fork(
-    socket: UnixStream,
-    namespaces: Option<&Namespaces>,
-    filter: Option<&[libc::sock_filter]>,
-) -> io::Result<Pid> {
+/// With a filter, its first reply is followed by the filter's listener, or by an error.
+pub fn fork(socket: UnixStream, confinement: Confinement<'_>) -> io::Result<Pid> {
     let mut buffers = Buffers {
         strings: vec![0; STRINGS_LEN_MAX],
         pointers: Vec::with_capacity(STRINGS_MAX),
+        stack: vec![0; STACK_LEN / size_of::<u128>()],
     };
     let search = getpid();
     // SAFETY: the sets are initialized before they are read. The child has all signals blocked, so
@@ -57,7 +69,7 @@ pub fn fork(
         libc::pthread_sigmask(libc::SIG_SETMASK, &all, &mut before);
         let forked = checked(libc::fork());
         if let Ok(0) = forked {
-            if let Err(error) = outer(&socket, namespaces, filter, &mut buffers, search) {
+            if let Err(error) = outer(&socket, confinement, &mut buffers, search) {
                 reply(&socket, Err(error));
             }
             libc::_exit(0);
@@ -72,11 +84,11 @@ pub fn fork(
 /// It closes descriptors that others own, so the process must exit when it returns.
 unsafe fn outer(
     socket: &UnixStream,
-    namespaces: Option<&Namespaces>,
-    filter: Option<&[libc::sock_filter]>,
+    confinement: Confinement<'_>,
     buffers: &mut Buffers,
     search: Pid,
 ) -> io::Result<()> {
+    let namespaces = confinement.namespaces;
     // Signals from the terminal are for the search only.
     rustix::process::setpgid(None, None)?;
     rustix::thread::set_name(c"check-parent")?;
@@ -96,11 +108,12 @@ unsafe fn outer(
         let inner = Inner {
             socket,
             namespaces,
+            ruleset: confinement.rules.map(Rules::ruleset).transpose()?,
             reaper: Reaper::new(socket, Some(interrupt))?,
             null,
         };
         reply(socket, Ok(0));
-        match filter.map(seccomp::listen_to_calls) {
+        match confinement.filter.map(seccomp::listen_to_calls) {
             Some(Ok(listener)) => handover::send(socket, /* number */ 0, listener)?,
             Some(Err(error)) => reply(socket, Err(error)),
             None => (),
@@ -127,6 +140,7 @@ unsafe fn outer(
 struct Inner<'a> {
     socket: &'a UnixStream,
     namespaces: Option<&'a Namespaces>,
+    ruleset: Option<Ruleset>,
     reaper: Reaper<'a>,
     null: OwnedFd,
 }
@@ -158,7 +172,13 @@ impl Inner<'_> {
         let (dir, mount) = (strings.next()?, strings.next()?);
         let status = list(strings, arguments, &mut buffers.pointers).and_then(|()| {
             let (arguments, environment) = buffers.pointers.split_at(arguments + 1);
-            self.run(dir, mount, streams, [arguments, environment])
+            let launch = Launch {
+                arguments,
+                environment,
+                ruleset: self.ruleset.as_ref(),
+                errno: AtomicI32::new(0),
+            };
+            self.run(dir, mount, streams, &launch, &mut buffers.stack)
         });
         reply(self.socket, status);
         Some(())
@@ -169,7 +189,8 @@ impl Inner<'_> {
         dir: &CStr,
         mount: &CStr,
         streams: [OwnedFd; 3],
-        [arguments, environment]: [&[*mut c_char]; 2],
+        launch: &Launch<'_>,
+        stack: &mut [u128],
     ) -> io::Result<i32> {
         let namespaces = self.namespaces;
         namespaces.map_or(Ok(()), Namespaces::renew_network)?;
@@ -184,7 +205,7 @@ impl Inner<'_> {
         while self.reaper.next_signal().is_some() {}
         set_streams(streams.each_ref())?;
         // SAFETY: `list` has made both lists.
-        let check = unsafe { spawn(arguments, environment) };
+        let check = unsafe { launch.spawn(stack) };
         // The search must see the end of a pipe when the check closes it.
         drop(streams);
         let closed = set_streams([&self.null; 3]);
@@ -211,32 +232,67 @@ fn list<'a>(
     Ok(())
 }
 
-/// Starts a program as `Command` does, without copying this process's page tables.
-///
-/// # Safety
-///
-/// Both lists must point to C strings, and end with a null pointer. There must be an argument.
-unsafe fn spawn(arguments: &[*mut c_char], environment: &[*mut c_char]) -> io::Result<c_int> {
-    let flags =
-        libc::POSIX_SPAWN_SETPGROUP | libc::POSIX_SPAWN_SETSIGMASK | libc::POSIX_SPAWN_SETSIGDEF;
-    let (arguments, environment) = (arguments.as_ptr(), environment.as_ptr());
-    let mut check = 0;
-    // SAFETY: the lists are valid by the contract, and the rest is initialized before it is read.
-    // Without file actions, none of these functions allocates.
-    let errno = unsafe {
-        let (mut how, mut signals) = (zeroed(), zeroed());
-        libc::posix_spawnattr_init(&mut how);
-        libc::posix_spawnattr_setflags(&mut how, flags as _);
-        libc::sigemptyset(&mut signals);
-        libc::posix_spawnattr_setsigmask(&mut how, &signals);
-        libc::sigaddset(&mut signals, libc::SIGPIPE); // Rust programs ignore it.
-        libc::posix_spawnattr_setsigdefault(&mut how, &signals);
-        let (program, actions) = (*arguments, std::ptr::null());
-        libc::posix_spawnp(&mut check, program, actions, &how, arguments, environment)
-    };
-    match errno {
-        0 => Ok(check),
-        errno => Err(io::Error::from_raw_os_error(errno)),
+/// A check that is about to start.
+struct Launch<'a> {
+    arguments: &'a [*mut c_char],
+    environment: &'a [*mut c_char],
+    ruleset: Option<&'a Ruleset>,
+    /// Why it could not be started, or 0.
+    errno: AtomicI32,
+}
+
+impl Launch<'_> {
+    /// Starts the check without copying this process's page tables, as `posix_spawn` does. That
+    /// function has no step in which the child could enter the sandbox.
+    ///
+    /// # Safety
+    ///
+    /// Both lists must point to C strings, and end with a null pointer. There must be an argument.
+    unsafe fn spawn(&self, stack: &mut [u128]) -> io::Result<c_int> {
+        extern "C" fn child(launch: *mut c_void) -> c_int {
+            // SAFETY: `spawn` passes itself, and is suspended until this process execs or ends.
+            let launch = unsafe { &*launch.cast::<Launch<'_>>() };
+            // SAFETY: the contract is that of `spawn`.
+            let error = unsafe { launch.exec() };
+            let errno = error.raw_os_error().unwrap_or(libc::EIO);
+            launch.errno.store(errno, Ordering::Relaxed);
+            1
+        }
+        let flags = libc::CLONE_VM | libc::CLONE_VFORK | libc::SIGCHLD;
+        let top = stack.as_mut_ptr_range().end.cast();
+        let launch = std::ptr::from_ref(self).cast_mut().cast();
+        // SAFETY: the child has a stack of its own, and writes to no other memory than `errno`.
+        let check = checked(unsafe { libc::clone(child, top, flags, launch) })?;
+        match self.errno.load(Ordering::Relaxed) {
+            0 => Ok(check),
+            errno => {
+                waitpid(Pid::from_raw(check), WaitOptions::empty())?;
+                Err(io::Error::from_raw_os_error(errno))
+            }
+        }
+    }
+
+    /// Returns only if it fails.
+    ///
+    /// # Safety
+    ///
+    /// As for `spawn`.
+    unsafe fn exec(&self) -> io::Error {
+        let entered = rustix::process::setpgid(None, None).map_err(io::Error::from);
+        if let Err(error) = entered.and_then(|()| self.ruleset.map_or(Ok(()), Ruleset::enforce)) {
+            return error;
+        }
+        let [arguments, environment] = [self.arguments, self.environment].map(<[_]>::as_ptr);
+        // SAFETY: the lists are valid by the contract, and the set is initialized before it is read.
+        // None of these functions allocates.
+        unsafe {
+            let mut none = zeroed();
+            libc::sigemptyset(&mut none);
+            libc::signal(libc::SIGPIPE, libc::SIG_DFL); // Rust programs ignore it.
+            libc::sigprocmask(libc::SIG_SETMASK, &none, null_mut());
+            libc::execvpe(*arguments, arguments.cast(), environment.cast());
+        }
+        io::Error::last_os_error()
     }
 }
 

@@ -3,18 +3,17 @@
 #![allow(unsafe_code)]
 #![deny(clippy::undocumented_unsafe_blocks)]
 
-use std::collections::BTreeSet;
 use std::ffi::{CStr, CString, c_int, c_ulong};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io::{self, Cursor, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use rustix::fs::{Mode, OFlags, open, statvfs};
+use rustix::fs::{Mode, OFlags, open};
 use rustix::net::{AddressFamily, SocketType, socket};
-use rustix::process::{chdir, getegid, geteuid};
+use rustix::process::{getegid, geteuid};
 
 use crate::sys::checked;
 
@@ -30,9 +29,6 @@ pub struct Namespaces {
     view: Option<(CString, CString)>,
     /// The path at which `mount` shows a directory.
     place: CString,
-    /// The paths that are read-only, and the working directory, which may be one of them.
-    protected: Vec<CString>,
-    working_dir: CString,
     /// In a user namespace, the user and the group stay the same: some servers refuse to be root.
     uid_map: String,
     gid_map: String,
@@ -56,8 +52,6 @@ impl Namespaces {
             may_add_user: false,
             view: None,
             place: CString::default(),
-            protected: Vec::new(),
-            working_dir: c".".into(),
             uid_map: format!("{0} {0} 1", geteuid().as_raw()),
             gid_map: format!("{0} {0} 1", getegid().as_raw()),
             first_pid: of_job.wrapping_add(of_search as u32),
@@ -68,17 +62,6 @@ impl Namespaces {
     pub fn show(&mut self, view: &Path, base: &Path, place: &Path) -> io::Result<()> {
         self.view = Some((text(view)?, text(base)?));
         self.place = text(place)?;
-        Ok(())
-    }
-
-    /// Shows these files and directories read-only.
-    pub fn protect(&mut self, paths: &BTreeSet<PathBuf>) -> io::Result<()> {
-        for path in paths {
-            self.protected.push(text(path)?);
-        }
-        if !paths.is_empty() {
-            self.working_dir = text(&std::env::current_dir()?)?;
-        }
         Ok(())
     }
 
@@ -100,18 +83,6 @@ impl Namespaces {
     pub fn set_up(&self) -> io::Result<()> {
         // The host's later mounts arrive here, and ours do not arrive there.
         mount(c"", c"/", c"", libc::MS_REC | libc::MS_SLAVE)?;
-        for path in &self.protected {
-            mount(path, path, c"", libc::MS_BIND | libc::MS_REC)?;
-            // In a user namespace, these flags can't be dropped.
-            let locked = libc::MS_NOSUID | libc::MS_NODEV | libc::MS_NOEXEC;
-            let locked = statvfs(&**path)?.f_flag.bits() as c_ulong & locked;
-            let read_only = libc::MS_BIND | libc::MS_REMOUNT | libc::MS_RDONLY;
-            mount(c"", path, c"", read_only | locked)?;
-        }
-        if !self.protected.is_empty() {
-            // Relative paths would still start below the new mounts.
-            chdir(&*self.working_dir)?;
-        }
         if let Some((view, base)) = &self.view {
             mount(view, base, c"", libc::MS_BIND)?;
         }

@@ -89,6 +89,7 @@ impl<'a> Runner<'a> {
         // A part of a recording has no notes, so each check is told what the whole one says.
         let mut checking = test.checking.clone();
         checking.isolation.has_home = has_home(recording);
+        checking.sandbox.has_home = checking.isolation.has_home;
         let faults = test.faults.as_ref();
         let faults = faults.map(|it| FaultSearch::new(it, &test.program, explore, &checking));
         let first = faults.map_or_else(|| explore.clone(), |faults| faults.first_search());

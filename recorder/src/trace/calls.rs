@@ -19,7 +19,7 @@ use super::transfers::Write;
 use crate::capture::notes::Note;
 use crate::capture::tree::New;
 use crate::mount::codes::IS_OUTPUT;
-use crate::outside::read_real_link;
+use crate::tracee::changes::read_real_link;
 use crate::tracee::filter::{SYS_FCHMODAT2, SYS_SETXATTRAT};
 use crate::tracee::{Call, Caller, HERE, NO_FOLLOW, in_modern_form};
 

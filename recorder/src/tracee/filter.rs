@@ -12,13 +12,18 @@ pub const OPEN_CHANGES: c_int = libc::O_ACCMODE | libc::O_CREAT | libc::O_TRUNC;
 /// Newer than the `libc` crate, and the same on all processors.
 pub const SYS_FCHMODAT2: c_long = 452;
 pub const SYS_SETXATTRAT: c_long = 463;
+pub const SYS_REMOVEXATTRAT: c_long = 466;
+pub const SYS_FILE_SETATTR: c_long = 469;
+
+/// `FS_IOC_SETFLAGS` and `FS_IOC_FSSETXATTR`, which `chattr` calls on a file that is open for reading.
+pub const ATTRIBUTE_IOCTLS: [c_int; 2] = [0x4008_6602, 0x401c_5820];
 
 #[rustfmt::skip] // A table.
 const CHANGES: &[c_long] = &[
     libc::SYS_write, libc::SYS_pwrite64, libc::SYS_writev, libc::SYS_pwritev, libc::SYS_pwritev2,
     libc::SYS_copy_file_range, libc::SYS_splice, libc::SYS_sendfile, libc::SYS_ftruncate,
     libc::SYS_fallocate, libc::SYS_fsync, libc::SYS_fdatasync, libc::SYS_sync_file_range,
-    libc::SYS_syncfs, libc::SYS_sync, libc::SYS_msync, libc::SYS_bind, libc::SYS_ioctl,
+    libc::SYS_syncfs, libc::SYS_sync, libc::SYS_msync, libc::SYS_ioctl,
     libc::SYS_io_uring_setup, libc::SYS_io_setup, libc::SYS_statfs, libc::SYS_fstatfs,
 ];
 
@@ -28,7 +33,9 @@ pub const OUTSIDE_CHANGES: &[c_long] = &[
     libc::SYS_truncate, libc::SYS_openat2, libc::SYS_renameat, libc::SYS_renameat2, libc::SYS_linkat,
     libc::SYS_symlinkat, libc::SYS_mkdirat, libc::SYS_mknodat, libc::SYS_unlinkat, libc::SYS_fchmod,
     libc::SYS_fchmodat, SYS_FCHMODAT2, libc::SYS_fchown, libc::SYS_fchownat, libc::SYS_utimensat,
-    libc::SYS_setxattr, libc::SYS_lsetxattr, libc::SYS_fsetxattr, SYS_SETXATTRAT,
+    libc::SYS_setxattr, libc::SYS_lsetxattr, libc::SYS_fsetxattr, SYS_SETXATTRAT, libc::SYS_bind,
+    libc::SYS_removexattr, libc::SYS_lremovexattr, libc::SYS_fremovexattr, SYS_REMOVEXATTRAT,
+    SYS_FILE_SETATTR,
 ];
 
 #[cfg(target_arch = "x86_64")]

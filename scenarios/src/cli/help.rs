@@ -45,10 +45,11 @@ const GROUPS_OF_TEST: OptionGroups = &[
         "Adjusting the check",
         "in-between allow-backups caches integrity known check-limit private-network",
     ),
+    ("Your real files", "allow-write no-sandbox"),
     ("What to try", "faults profile level depth no-later-saves"),
     (
         "Time and resources",
-        "time jobs resume shard max-findings max-memory max-data max-unsynced",
+        "time jobs resume trust-recording shard max-findings max-memory max-data max-unsynced",
     ),
     ("The report", "verbose html json junit out require-complete"),
 ];
@@ -71,6 +72,7 @@ const GROUPS_OF_EXPLORE: OptionGroups = &[
         "faults no-later-saves disk trust-recording resume max-findings max-memory max-data \
          max-unsynced",
     ),
+    ("For a recording, your real files", "allow-write no-sandbox"),
     ("For a recording, the report", "verbose html"),
     ("For the engine's workloads", "mutant plain"),
 ];

@@ -33,6 +33,9 @@ pub struct TestArgs {
     pub storage: StorageArgs,
     #[command(flatten)]
     pub recorder: super::RecorderArgs,
+    /// Resume the search of a recording that you did not make on this machine, whatever it contains
+    #[arg(long, requires = "resume")]
+    pub trust_recording: bool,
     /// The program and its arguments. It runs in a new, recorded directory. If an argument
     /// contains {}, it runs in the current directory and {} is replaced by the recorded one.
     /// {{}} is a literal {}
@@ -84,8 +87,8 @@ pub struct ExploreArgs {
     pub search: SearchArgs,
     #[command(flatten)]
     pub storage: StorageArgs,
-    /// Run the command stored in a recording that you did not make on this machine.
-    /// It is run with --faults, with --observe, or without a check
+    /// Trust a recording that you did not make on this machine: run its command, and run your check
+    /// even if the recording has code, startup files or links that lead out of it
     #[arg(long)]
     pub trust_recording: bool,
     /// Open the workloads' store with `Store::open`, and not as a cluster's member does
@@ -163,6 +166,14 @@ pub struct SearchArgs {
     /// With --observe, do not run the program again after a crash to test what it saves then
     #[arg(long)]
     pub no_later_saves: bool,
+    /// Let checks, restarts and runs with faults change this real file or directory; may be repeated.
+    /// All other files outside of the tested directory are read-only for them
+    #[arg(long, value_name = "PATH")]
+    pub allow_write: Vec<PathBuf>,
+    /// Run checks, restarts and runs with faults unprotected, as a kernel without Landlock requires.
+    /// They may then write simulated damage into any of your files
+    #[arg(long, conflicts_with = "allow_write")]
+    pub no_sandbox: bool,
     /// Time limit of the search; checks that are running then may finish [default: 60s]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub time: Option<Duration>,

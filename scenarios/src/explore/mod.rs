@@ -60,6 +60,8 @@ fn recording_in(args: &ExploreArgs) -> Result<Option<&Path>, String> {
             ("--max-findings", args.search.max_findings.is_some()),
             ("--faults", args.search.io.faults.is_some()),
             ("--no-later-saves", args.search.no_later_saves),
+            ("--allow-write", !args.search.allow_write.is_empty()),
+            ("--no-sandbox", args.search.no_sandbox),
             ("--resume", args.search.resume.is_some()),
             ("--allow-backups", args.search.rule.allow_backups),
             ("--caches", args.search.rule.caches.is_some()),

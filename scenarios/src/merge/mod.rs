@@ -151,6 +151,7 @@ fn largest<R>(shards: impl Iterator<Item = (R, Budget)> + Clone) -> Vec<R> {
 }
 
 fn read(path: &Path) -> Result<Value, Error> {
+    crate::out::privacy::note_source(path);
     let report =
         serde_json::from_str(&files::read_text(path)?).map_err(|why| not_a_shard(path, why))?;
     match absurd_number("", &report) {

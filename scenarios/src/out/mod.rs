@@ -1,6 +1,7 @@
 //! The output of a command: to the terminal, or to a pipe that may be closed at any time.
 
 pub mod packed;
+pub mod privacy;
 pub mod progress;
 mod sink;
 pub mod style;

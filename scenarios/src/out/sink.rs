@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use afterimage_disk::recording::Recording;
 use afterimage_sim::__private::atomic::{Replacement, links_from, parent_of};
 
-use super::{Out, accept_closed_pipe, delivered};
+use super::{Out, accept_closed_pipe, delivered, privacy};
 use crate::error::Error;
 
 /// The destination of a report or of a page. It is opened before the work begins, so that a
@@ -51,15 +51,20 @@ impl Sink {
         let (path, opened) = match self {
             Sink::Stdout => (None, Ok((Box::new(io::stdout()) as Box<dyn Write>, None))),
             Sink::Replaced(path) => {
-                let begin =
-                    |new: Replacement| Ok((Box::new(new.file().try_clone()?) as _, Some(new)));
+                let begin = |new: Replacement| {
+                    privacy::restrict(new.file(), &path)?;
+                    Ok((Box::new(new.file().try_clone()?) as _, Some(new)))
+                };
                 let opened = Replacement::begin(&path).and_then(begin);
                 (Some(path), opened)
             }
             Sink::InPlace(path, file) => {
                 // A descriptor's file may be the log that has the verdict.
                 let is_stale = path.is_file() && !is_descriptor(&path);
-                let emptied = if is_stale { file.set_len(0) } else { Ok(()) };
+                let emptied = match is_stale {
+                    true => privacy::restrict(&file, &path).and_then(|()| file.set_len(0)),
+                    false => Ok(()),
+                };
                 (Some(path), emptied.map(|()| (Box::new(file) as _, None)))
             }
         };

@@ -1,6 +1,8 @@
 //! `--faults` of `test` and `explore`: makes a program of a recording, and saves the recordings
 //! of the findings.
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use afterimage_disk::disk::Profile;
@@ -11,16 +13,24 @@ use afterimage_recorder::{Backend, Limits, Program, TestReport, lay_out_without_
 use super::{if_saved, plain_name, save_under_own_name};
 use crate::cli::shell_word;
 use crate::error::Error;
+use crate::out::privacy;
 
 /// The program of a recording. A recording has no setup command, so its initial files are copied
 /// from the returned directory.
+#[allow(clippy::disallowed_methods)] // A program runs on real files.
 pub fn program_of(recording: &Recording, limits: Limits) -> Result<(Program, ScratchDir), Error> {
     let temporary = std::env::temp_dir();
-    let files = ScratchDir(tempfile::tempdir().map_err(Error::io("write to", &temporary))?);
-    prepare(recording, Profile::default())
-        .and_then(|disk| lay_out_without_set_id(&disk, &recording.rights(), files.path()))
-        .map_err(Error::io("write to", files.path()))?;
-    let from = shell_word(&files.path().join(".").to_string_lossy());
+    // The files may be private, and the mode of their own directory is copied along with them.
+    let private = tempfile::Builder::new()
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir();
+    let files = ScratchDir(private.map_err(Error::io("write to", &temporary))?);
+    let dir = files.path().join("files");
+    std::fs::create_dir(&dir)
+        .and_then(|()| prepare(recording, Profile::default()))
+        .and_then(|disk| lay_out_without_set_id(&disk, &recording.rights(), &dir))
+        .map_err(Error::io("write to", &dir))?;
+    let from = shell_word(&dir.join(".").to_string_lossy());
     let mut program = Program::new(&recording.command).setup(format!("cp -a {from} ."));
     if recording.has_copies() {
         program = program.among_copies();
@@ -39,6 +49,7 @@ pub fn program_of(recording: &Recording, limits: Limits) -> Result<(Program, Scr
 
 /// Saves the recordings of the findings that have a state.
 pub fn save(report: &mut TestReport, runs: &[Recording], dir: &Path) {
+    runs.iter().for_each(privacy::note_recording);
     let Some(faults) = &mut report.io_faults else {
         return;
     };

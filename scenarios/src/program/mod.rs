@@ -15,14 +15,14 @@ mod settings;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use afterimage_recorder::__private::Runner;
+use afterimage_recorder::__private::{Runner, hazard};
 use afterimage_recorder::recording::{BackedRecording, Disks, End, ReadError, Recording};
 use afterimage_recorder::{Limits, Test, TestError, name_of, size, succeeded};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::cli::{ExploreArgs, RecordArgs, TestArgs};
+use crate::cli::{CrashCheckArgs, ExploreArgs, RecordArgs, TestArgs};
 use crate::error::Error;
-use crate::out::Sink;
+use crate::out::{Sink, privacy};
 use crate::status::Status;
 use crate::{files, interrupt, trust};
 pub use junit::write_junit;
@@ -62,8 +62,12 @@ pub fn test(args: &TestArgs) -> Result<Status, Error> {
             }
         },
     };
-    if let Some(file) = saved.filter(|_| !args.checks.has_check() && !recording.has_copies()) {
-        trust::require_own(file, &recording)?;
+    if let Some(file) = saved.filter(|_| !args.trust_recording) {
+        if !args.checks.has_check() && !recording.has_copies() {
+            trust::require_own(file, &recording)?;
+        }
+        // A checkpoint names its recording, on whose files the program runs too.
+        require_plain_data(file, &recording, &args.checks, &args.program)?;
     }
     let reporter = Reporter {
         recording: &recording,
@@ -118,6 +122,9 @@ pub fn explore(file: &Path, args: &ExploreArgs) -> Result<Status, Error> {
     if (runs_stored_command || has_faults) && !args.trust_recording {
         trust::require_own(file, &recording)?;
     }
+    if !args.trust_recording {
+        require_plain_data(file, &recording, &args.checks, &[])?;
+    }
     let stored = has_faults
         .then(|| faults::program_of(&recording, args.storage.limits()))
         .transpose()?;
@@ -150,6 +157,33 @@ pub fn explore(file: &Path, args: &ExploreArgs) -> Result<Status, Error> {
     })
 }
 
+/// Fails if the user's check or `program` might run a part of a stranger's recording, or reach a real
+/// file through it.
+fn require_plain_data(
+    file: &Path,
+    recording: &Recording,
+    checks: &CrashCheckArgs,
+    program: &[OsString],
+) -> Result<(), Error> {
+    if checks.is_old_or_new(recording.has_copies()) {
+        return Ok(());
+    }
+    let program = program.join(" ".as_ref());
+    let program = program.to_string_lossy();
+    let commands = [&checks.check, &checks.server, &checks.compare.observe];
+    let commands = commands.into_iter().flatten().map(String::as_str);
+    match hazard(recording, commands.chain([&*program])) {
+        Some(hazard) if !trust::is_own_recording(file) => {
+            let what = format!(
+                "you did not make this recording on this machine, and {hazard}. If you trust its \
+                 files, add --trust-recording"
+            );
+            Err(Error::in_file(file, what))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Applies `--max-unsynced`, if it is given. Returns whether that changed the recording.
 fn change_unsynced_max(recording: &mut Recording, max: Option<u64>) -> bool {
     let old = recording.unsynced_max();
@@ -171,15 +205,19 @@ fn change_disks(recording: &mut Recording, dirs: &[PathBuf], file: &Path) -> Res
 }
 
 fn load(file: &Path, limits: Limits) -> Result<BackedRecording, Error> {
-    limits.load(file).map_err(|source| match source {
+    let recording = limits.load(file).map_err(|source| match source {
         ReadError::Io(source) => Error::io("read", file)(source),
         source => Error::in_file(file, source),
-    })
+    })?;
+    privacy::note_source(file);
+    privacy::note_recording(&recording);
+    Ok(recording)
 }
 
 /// Records one run. `Ok(Err(status))`: it was interrupted or changed no file, so exit with that.
 fn record_program(runner: &Runner<'_>) -> Result<Result<BackedRecording, Status>, Error> {
     let recording = runner.record()?;
+    privacy::note_recording(&recording);
     if recording.end == End::Stopped {
         return Ok(Err(Status::Interrupted));
     }

@@ -18,7 +18,7 @@ use afterimage_recorder::{Limits, lay_out_without_set_id};
 use super::{change_disks, load};
 use crate::cli::SeedOrFile;
 use crate::error::Error;
-use crate::out::{Out, note};
+use crate::out::{Out, note, privacy};
 use crate::status::Status;
 
 #[allow(clippy::disallowed_methods)] // The user's own files are real.
@@ -51,10 +51,14 @@ pub fn replay(
     let lines = recording.printed_bytes().into_iter().take(state.promised);
     let printed = lines.flat_map(|line| line.into_iter().chain(*b"\n"));
     let printed: Vec<u8> = printed.collect();
-    acks_file
-        .write_all(&printed)
+    privacy::restrict(&acks_file, &acks)
+        .and_then(|()| acks_file.write_all(&printed))
         .map_err(Error::io("write", &acks))?;
-    let set_id = lay_out_without_set_id(&state.disk, &recording.rights(), into);
+    let restrict = || File::open(into).and_then(|dir| privacy::restrict(&dir, into));
+    let set_id = restrict()
+        .and_then(|()| lay_out_without_set_id(&state.disk, &recording.rights(), into))
+        // The recording may have given the directory a mode.
+        .and_then(|set_id| restrict().map(|()| set_id));
     verify_bytes(&recording).map_err(Error::io("play", file))?;
     for path in set_id.map_err(Error::io("write to", into))? {
         let path = printable(named(&path)).replace('\n', "\\n");

@@ -86,6 +86,11 @@ impl Reporter<'_> {
                 outputs.give_up(&trouble.to_string());
                 return Ok(Status::Unproven);
             }
+            Err(TestError::Trouble(trouble @ Trouble::WritesOutside { .. })) => {
+                crate::out::print_error(&format!("the test has no verdict: {trouble}"));
+                outputs.give_up(&trouble.to_string());
+                return Ok(Status::Unproven);
+            }
             Err(trouble) => return Err(Error::Other(trouble.to_string())),
         };
         result.report.shard = args.shard; // `merge` takes even `--shard 0/1`

@@ -17,6 +17,7 @@ use crate::cli::{CrashCheckArgs, OldOrNewArgs, SearchArgs, TestArgs};
 use crate::error::Error;
 use crate::files;
 use crate::json::hex;
+use crate::out::Sink;
 
 const FORMAT: u32 = 1;
 
@@ -170,7 +171,9 @@ impl ResumeFile {
             serde_json::to_string(&file).map_err(|error| Error::in_file(recording_file, error))?;
         // Named by its contents: shards and other checks of one recording each have their own.
         let path = dir.join(format!("{:016x}.resume", xxh3_64(text.as_bytes())));
-        files::write(&path, &text)?;
+        let mut stream = Sink::file(&path)?.into_stream()?;
+        stream.put(text)?;
+        stream.finish()?;
         Ok(path)
     }
 }

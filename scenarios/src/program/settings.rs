@@ -7,7 +7,7 @@ use afterimage_recorder::Test;
 
 use crate::cli::{self, CopyArgs, CrashCheckArgs, OldOrNewArgs, SearchArgs, StorageArgs};
 use crate::interrupt;
-use crate::out::note;
+use crate::out::{note, privacy};
 
 /// A report has at most this many causes.
 const FINDINGS_MAX: u16 = 40;
@@ -27,6 +27,9 @@ impl Setters for Test {}
 impl Setters for Runner<'_> {}
 
 pub fn program(command: &[OsString], copy: &CopyArgs, storage: &StorageArgs) -> Test {
+    copy.paths
+        .iter()
+        .for_each(|path| privacy::note_source(path));
     Test::new(command)
         .limits(storage.limits())
         .with(&storage.disks, Test::disk)
@@ -66,6 +69,8 @@ pub fn runner(
         .with(args.depth, Test::depth)
         .with(args.time, Test::time)
         .when(args.no_later_saves, Test::no_later_saves)
+        .with(&args.allow_write, Test::allow_write)
+        .when(args.no_sandbox, Test::no_sandbox)
         .with(args.io.faults.clone(), Test::faults)
         .jobs(cli::jobs(args.jobs));
     Runner::new(test, interrupt::flag())

@@ -70,7 +70,7 @@ echo \"$(cat $0.runs; echo end)\" > late.key
     shell.script("keys", program);
     let check = "--check '[ ! -e \"$1/late.key\" ] || [ -s \"$1/data\" ] #'";
     let options = format!("--level 1 --profile ext4-journal {check} --faults eio@write2");
-    let report = shell.test(&options, "./keys", 1);
+    let report = shell.test(&format!("{options} --allow-write ."), "./keys", 1);
     let lost = &report["io_faults"]["findings"][0]["lost"];
     assert_eq!(*lost, json!(["data has 0 bytes instead of 9"]), "{report}");
 }

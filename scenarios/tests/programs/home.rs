@@ -36,9 +36,9 @@ fn the_report_suggests_the_option_only_if_the_real_home_has_changed() {
     assert_has(&run(&shell, "test -- ./tool", 3), &[advice]);
     let fails = "test -- sh -c 'echo > ~/a; false'";
     assert_has(&run(&shell, fails, 2), &[advice]);
-    let passes = "test -- sh -c 'echo > f; echo > ~/b'";
+    let passes = "test --allow-write . -- sh -c 'echo > f; echo > ~/b'";
     assert_has(&run(&shell, passes, 0), &[advice]);
-    let elsewhere = "test -- sh -c \"echo > f; echo > $PWD/c\"";
+    let elsewhere = "test --allow-write . -- sh -c \"echo > f; echo > $PWD/c\"";
     assert_has(&run(&shell, elsewhere, 0), &["outside of", "!--home"]);
 }
 

@@ -108,7 +108,7 @@ fn what_a_check_has_mounted_is_gone_in_the_next() {
     let setup = "--setup 'mkdir d; cd d; touch $(seq 40)'";
     shell.run_expecting(&format!("afterimage record -o a.rec {setup} -- touch a"), 0);
     let explore = format!("afterimage explore a.rec {QUICK} --jobs 1 --check ./check --json -");
-    let report = shell.json(&format!("unshare -Urm {explore}"), 0);
+    let report = shell.json(&format!("unshare -Urm {explore} --no-sandbox"), 0);
     assert!(!notes(&report).contains("namespace"), "{report}");
 }
 
@@ -122,7 +122,8 @@ fn no_daemon_outlives_its_check() {
                   read -r _ < started\n[ -z \"$THEN\" ] || eval \"$THEN\"\n";
     shell.script("daemon", daemon);
     shell.run_expecting("mkfifo started; afterimage record -o a.rec -- touch a", 0);
-    let explore = format!("afterimage explore a.rec {QUICK} --jobs 1 --check ./daemon");
+    let explore =
+        format!("afterimage explore a.rec {QUICK} --jobs 1 --allow-write . --check ./daemon");
     for mode in ["", WITHOUT] {
         for (then, limit, status) in [
             ("", "20s", 0),
@@ -152,7 +153,11 @@ fn without_namespaces_the_report_says_so() {
 fn checks_of_different_jobs_have_different_process_ids() {
     require!(recorder());
     let shell = Shell::new();
-    shell.test("--jobs 2 --check 'mkdir tmp.$$ #'", "./save : :", 0);
+    shell.test(
+        "--jobs 2 --allow-write . --check 'mkdir tmp.$$ #'",
+        "./save : :",
+        0,
+    );
 }
 
 #[test]
@@ -160,7 +165,7 @@ fn a_check_that_needs_the_processes_of_the_host_runs_without_namespaces() {
     require!(recorder());
     require!(namespaces());
     let shell = Shell::new();
-    let check = format!("grep -q PATH= /proc/{}/environ", std::process::id());
+    let check = format!("grep -q . /proc/{}/cmdline", std::process::id());
     let report = shell.test(&format!("--check '{check} && ls'"), "touch a", 0);
     assert!(report["warnings"].to_string().contains("in namespaces"));
 }
@@ -229,7 +234,7 @@ fn a_check_that_finds_its_address_in_use_is_repeated_alone() {
     let check = "#!/bin/sh\nmkdir 1 || mkdir 2 || ! mkdir 3 || \
                  { echo 'bind: Address already in use'; exit 1; }\nls \"$1\"\n";
     shell.script("check", check);
-    let report = shell.test("--jobs 2 --check ./check", "touch a b", 0);
+    let report = shell.test("--jobs 2 --allow-write . --check ./check", "touch a b", 0);
     assert!(notes(&report).contains("one at a time"), "{report}");
 }
 
@@ -243,7 +248,8 @@ fn an_ordinary_user_stays_who_it_is() {
     let as_user = "#!/bin/sh\n[ $(id -u) = 0 ] || exec \"$@\"\nexec 3< \"$1\"; shift\n\
                    exec setpriv --reuid 65534 --regid 65534 --clear-groups /proc/self/fd/3 \"$@\"\n";
     shell.script("as-user", as_user);
-    let options = "--private-network --check 'id -u > user; ./check' --json -";
+    let options = "--private-network --allow-write . --check 'id -u > user; ./check' --json -";
+    let options = format!("--trust-recording {options}");
     let report = shell.json(&format!("./as-user afterimage explore a.rec {options}"), 0);
     assert!(!notes(&report).contains("namespace"), "{report}");
     let own = String::from_utf8(shell.run("id -u").stdout).expect("text");

@@ -186,7 +186,7 @@ fn in_home(shell: &Shell, arguments: &str, status: i32) -> String {
 }
 
 #[test]
-fn each_run_after_a_crash_is_watched_like_the_recorded_run() {
+fn no_run_after_a_crash_changes_the_real_home() {
     require!(recorder());
     let rescue = "[ ! -e t ] || echo torn > ~/rescued";
     let program = format!("{REPLACE}; echo saved");
@@ -200,15 +200,21 @@ fn each_run_after_a_crash_is_watched_like_the_recorded_run() {
         (&in_program, "--copy log --faults eio@rename1"),
         (&in_observer, "--copy log --observe ./show --no-later-saves"),
     ] {
-        let text = in_home(shell, &format!("{options} -- ./program"), 0);
+        let text = in_home(
+            shell,
+            &format!("{options} --require-complete -- ./program"),
+            3,
+        );
         assert_has(&text, &named);
+        let kept = shell.run_expecting("cat home/rescued", 0);
+        assert_eq!(kept.stdout, b"precious\n");
     }
     let own_home = "--copy log --home --observe ./show -- ./program";
     assert_has(&in_home(&in_program, own_home, 0), &["!rescued"]);
     // A refused change of an original makes the restart fail, which is not the program's fault.
-    let copied = "--copy log --copy home/rescued --observe ./show -- ./program";
-    let text = in_home(&in_program, copied, 0);
-    assert_has(&text, &["INCOMPLETE", "refused", "home/rescued"]);
+    let copied = "--copy log --copy home/rescued --observe ./show --require-complete -- ./program";
+    let text = in_home(&in_program, copied, 3);
+    assert_has(&text, &["tried to change", "home/rescued"]);
     let kept = in_program.run_expecting("cat home/rescued", 0);
     assert_eq!(kept.stdout, b"precious\n");
 }

@@ -166,13 +166,11 @@ fn a_foreign_program_and_one_that_changes_other_files_run_only_once() {
         JSONL,
         &format!("echo >> \"${{0%/*}}/runs\"; {}", twice(ADD_JSON)),
     );
-    assert_has(
-        &test(&counts, OBSERVE, 0).0,
-        &["outside of its directory again"],
-    );
+    assert_has(&test(&counts, OBSERVE, 3).0, &["tried to change", "/runs"]);
     assert_eq!(std::fs::read(counts.path().join("runs")).unwrap(), b"\n");
 
     let shell = shell(JSONL, &twice(ADD_JSON));
+    shell.run_expecting("chmod -x log", 0);
     shell.run_expecting("afterimage record --copy log -o r.rec -- ./program", 0);
     let explore = format!("afterimage explore r.rec --level 1 {OBSERVE}");
     shell.run_expecting(&explore, 1);

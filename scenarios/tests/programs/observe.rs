@@ -141,7 +141,7 @@ fn output_that_varies_slowly_is_no_finding() {
     let late = shell.path().join("late").display().to_string();
     let script = format!("[ -e new ] && echo late > {late}; cat settings {late}; true");
     shell.script("dump", &format!("#!/bin/sh\n{script}\n"));
-    let line = format!("test {QUICK} --observe ./dump -- ./save sync sync");
+    let line = format!("test {QUICK} --allow-write . --observe ./dump -- ./save sync sync");
     shell.refuses(&line, 2, "varies between two looks");
 }
 

@@ -5,7 +5,7 @@ use std::fs;
 use afterimage_prerequisites::{program, require};
 
 use super::{Shell, recorders};
-use crate::machine::{fuse, namespaces, recorder};
+use crate::machine::{fuse, recorder};
 
 const REFUSED: &str = "a change of your own files";
 
@@ -59,7 +59,6 @@ fn a_copied_link_and_its_target_are_originals() {
 #[test]
 fn a_check_sees_the_originals_read_only() {
     require!(recorder());
-    require!(namespaces());
     let shell = with_data();
     let before = listing(&shell);
     shell.script("show", "#!/bin/sh\necho x > \"${0%/*}/data/f\"");
@@ -70,7 +69,7 @@ fn a_check_sees_the_originals_read_only() {
         "explore a.rec --observe ./show",
         "test --setup 'mkdir data; touch data/f' --observe ./show -- touch new",
     ] {
-        shell.refuses(line, 2, "read-only");
+        shell.refuses(line, 3, "read-only");
         assert_eq!(listing(&shell), before, "{line}");
     }
 }
@@ -79,15 +78,11 @@ fn a_check_sees_the_originals_read_only() {
 fn without_protection_a_change_is_announced_and_is_an_error() {
     require!(fuse());
     let change = "\"echo x >> $PWD/data/f; cat data/f\"";
-    for (variable, arguments) in [
-        ("SECCOMP", format!("--recorder fuse -- sh -c {change}")),
-        ("NAMESPACES", format!("--observe {change} -- touch new")),
-    ] {
-        let line = format!("AFTERIMAGE_NO_{variable}=1 afterimage test --copy data {arguments}");
-        let errors = String::from_utf8(with_data().run_expecting(&line, 2).stderr).unwrap();
-        assert!(errors.starts_with("warning: "), "{errors}");
-        assert!(errors.contains("were changed during the test"), "{errors}");
-    }
+    let test = format!("afterimage test --copy data --recorder fuse -- sh -c {change}");
+    let line = format!("AFTERIMAGE_NO_SECCOMP=1 {test}");
+    let errors = String::from_utf8(with_data().run_expecting(&line, 2).stderr).unwrap();
+    assert!(errors.starts_with("warning: "), "{errors}");
+    assert!(errors.contains("were changed during the test"), "{errors}");
 }
 
 #[test]
@@ -128,7 +123,7 @@ fn changes_elsewhere_are_named() {
     let shell = Shell::new();
     let script = "sh -c 'cd $0; echo $$ > t; mv t saved; echo > gone; rm gone; cd -; $1' $PWD";
     for recorder in recorders() {
-        let options = format!("--recorder {recorder} --level 1");
+        let options = format!("--recorder {recorder} --level 1 --allow-write .");
         let notes = shell.test(&options, &format!("{script} 'touch f'"), 0)["notes"].to_string();
         assert!(
             notes.contains("not tested") && notes.contains("/saved\""),

@@ -155,7 +155,11 @@ fn a_check_that_times_out_once_is_repeated_and_counted() {
     let slow = "#!/bin/sh\necho >> calls\n[ $(wc -l < calls) -ne 4 ] || exec tail -f /dev/null\n\
                 exec ./has-a \"$@\"\n";
     shell.script("slow", slow);
-    let report = shell.test("--jobs 1 --check-limit 500ms --check ./slow", SAFE, 0);
+    let report = shell.test(
+        "--jobs 1 --check-limit 500ms --allow-write . --check ./slow",
+        SAFE,
+        0,
+    );
     assert!(report["slow_checks"].as_u64() > Some(0), "{report}");
     assert_eq!(report["complete"], true);
 }
@@ -212,9 +216,15 @@ fn only_the_command_of_an_own_unchanged_recording_is_run() {
     shell.refuses("explore files.rec", 2, "--trust-recording");
     let other_user = "XDG_STATE_HOME=$PWD/other afterimage explore own.rec";
     shell.run_expecting(other_user, 2);
-    shell.run_expecting("afterimage explore command.rec --check true", 0);
+    shell.run_expecting(
+        "afterimage explore command.rec --allow-write . --check true",
+        0,
+    );
     assert!(!shell.path().join("ran").exists());
-    shell.run_expecting("afterimage explore command.rec --trust-recording", 0);
+    shell.run_expecting(
+        "afterimage explore command.rec --trust-recording --allow-write .",
+        0,
+    );
     assert!(shell.path().join("ran").exists());
 }
 

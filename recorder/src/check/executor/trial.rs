@@ -16,12 +16,8 @@ impl Executor<'_> {
         let Some(mut message) = self.try_twice(attempt)? else {
             return Ok(None);
         };
-        // In namespaces a check can't use `sudo`, signal a process of the host, or pass DIR to one.
-        // Without them it could change the originals, which may be just what it has tried.
-        if self.jobs.has_namespaces() && !self.jobs.originals().is_empty() {
-            message += "; note that it runs in namespaces, where your own copies of the files are \
-                        read-only, unless AFTERIMAGE_NO_NAMESPACES=1 is set";
-        } else if self.jobs.has_namespaces()
+        // In namespaces a check can't signal a process of the host, or pass DIR to one.
+        if self.jobs.has_namespaces()
             && !self.jobs.wants_network()
             && !self.has_timed_out.load(Ordering::Relaxed)
             && self.budget.has_time()

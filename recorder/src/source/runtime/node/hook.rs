@@ -38,7 +38,7 @@ impl Hook {
         Ok(Hook { dir: path, remover })
     }
 
-    pub(super) fn dir(&self) -> &Path {
+    pub fn dir(&self) -> &Path {
         &self.dir
     }
 

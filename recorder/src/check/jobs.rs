@@ -1,7 +1,7 @@
-//! Decides how far the checks of a search are kept apart, and says where that falls short.
+//! Starts the jobs of a search, keeps them apart, and says where that falls short.
 //!
-//! A *job* runs one check at a time, under its own `Supervisor`. Where the system allows it, the
-//! job has namespaces, in which a directory of its own, the *view*, hides the program's `Place`.
+//! A *job* runs one check at a time, under its own `Supervisor` and in its own `Sandbox`. Where the
+//! system allows it, the job has namespaces, in which a directory of its own, the *view*, hides the program's `Place`.
 
 #![allow(clippy::disallowed_methods)] // This module works on real files.
 
@@ -10,13 +10,12 @@ use std::io;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 
 use super::place::Place;
 use crate::lock;
-use crate::originals::Originals;
-use crate::outside::Outside;
 use crate::recording::{Node, Op, Recording};
+use crate::sandbox::{Sandbox, SandboxOptions};
 use crate::scratch::remove_tree;
 use crate::supervisor::{Namespaces, Supervisor};
 use crate::tmpdir;
@@ -63,9 +62,7 @@ pub(super) struct Jobs {
     place: Option<io::Result<Arc<Place>>>,
     level: Mutex<Level>,
     made: AtomicU64,
-    /// Checks see them read-only. They are looked up when the first job starts.
-    original_paths: Vec<PathBuf>,
-    originals: OnceLock<Originals>,
+    sandbox: SandboxOptions,
 }
 
 pub(super) struct Job {
@@ -73,11 +70,21 @@ pub(super) struct Job {
     pub number: u64,
     /// `None` for a check in this process.
     pub supervisor: Option<Arc<Supervisor>>,
+    /// `None` for a check in this process too, and if the user has turned it off.
+    pub sandbox: Option<Arc<Sandbox>>,
     pub view: Option<View>,
     /// A `$TMPDIR` on the mount of the states, if the program has needed one.
     pub tmpdir: Option<PathBuf>,
     /// Whether the files of a state are the home directory.
     pub has_home: bool,
+}
+
+/// The back end that records the commands of a job, if one does.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct JobRecorder<'a> {
+    /// The back end's temporary directory.
+    pub dir: Option<&'a Path>,
+    pub is_tracer: bool,
 }
 
 pub(super) struct View {
@@ -90,7 +97,7 @@ impl Jobs {
     pub fn new(
         is_in_process: bool,
         isolation: Isolation,
-        original_paths: Vec<PathBuf>,
+        sandbox: SandboxOptions,
         recording: &Recording,
         scratch: &Path,
     ) -> Self {
@@ -104,8 +111,7 @@ impl Jobs {
         let path = recording.directory();
         let place = path.as_deref().filter(|_| matches!(level, Level::Untried));
         Jobs {
-            original_paths,
-            originals: OnceLock::new(),
+            sandbox,
             scratch: scratch.to_owned(),
             wants_network: isolation.private_network,
             is_in_process,
@@ -123,17 +129,15 @@ impl Jobs {
         }
     }
 
-    /// `outside` sees the calls of the job, where that is possible. `runs_program`: the job runs only
-    /// the tested program, which was recorded under a filter too.
-    pub fn start(&self, outside: Option<&Arc<Outside>>, runs_program: bool) -> io::Result<Job> {
+    pub fn start(&self, recorder: JobRecorder<'_>) -> io::Result<Job> {
         let number = self.made.fetch_add(1, Ordering::Relaxed);
         let mut level = lock(&self.level);
         if let Level::Untried = *level {
             let without_pids = |error: io::Error| {
-                let job = self.in_namespaces(number, /* has_pids */ false, outside)?;
+                let job = self.in_namespaces(number, /* has_pids */ false, recorder)?;
                 Ok((Level::NoPids(error.to_string()), job))
             };
-            let job = self.in_namespaces(number, /* has_pids */ true, outside);
+            let job = self.in_namespaces(number, /* has_pids */ true, recorder);
             let started: io::Result<_> = job.map(|job| (Level::All, job)).or_else(without_pids);
             match started {
                 Ok((possible, job)) => {
@@ -143,37 +147,38 @@ impl Jobs {
                 Err(error) => *level = Level::None(format!("the system refuses them: {error}")),
             }
         }
-        if let Level::None(why) = &*level {
+        if let Level::None(_) = *level {
+            let (mut sandbox, mut supervisor) = (None, None);
             if !self.is_in_process {
-                let why = format!("it has no namespaces ({why})");
-                self.originals().warn("the check", &why);
+                sandbox = self.sandbox(None, recorder)?;
+                supervisor = Some(Supervisor::start(
+                    None,
+                    sandbox.as_ref(),
+                    recorder.is_tracer,
+                )?);
             }
-            // A filter takes `sudo` from an ordinary user, and a check without namespaces may need it.
-            let keeps_rights = rustix::process::geteuid().is_root();
-            let outside = outside.filter(|_| keeps_rights || runs_program);
-            let supervisor = (!self.is_in_process).then(|| Supervisor::start(None, outside));
             return Ok(Job {
                 number,
-                supervisor: supervisor.transpose()?,
+                supervisor,
+                sandbox,
                 view: None,
                 tmpdir: self.tmpdir(&self.scratch, &self.scratch)?,
                 has_home: self.has_home,
             });
         }
-        self.in_namespaces(number, matches!(*level, Level::All), outside)
+        self.in_namespaces(number, matches!(*level, Level::All), recorder)
     }
 
     fn in_namespaces(
         &self,
         number: u64,
         has_pids: bool,
-        outside: Option<&Arc<Outside>>,
+        recorder: JobRecorder<'_>,
     ) -> io::Result<Job> {
         let mut namespaces = Namespaces::new();
         namespaces.has_pids = has_pids;
         namespaces.has_network = self.wants_network;
         namespaces.may_add_user = self.may_add_user;
-        namespaces.protect(&self.originals().roots)?;
         let (mut view, mut tmpdir) = (None, self.tmpdir(&self.scratch, &self.scratch)?);
         if let Some(Ok(place)) = &self.place {
             let dir = self.scratch.join(format!("{number}.view"));
@@ -186,9 +191,13 @@ impl Jobs {
                 path: dir.join(below.expect("the base is above the place")),
             });
         }
+        let sandbox = self.sandbox(view.as_ref(), recorder)?;
+        let supervisor =
+            Supervisor::start(Some(&namespaces), sandbox.as_ref(), recorder.is_tracer)?;
         Ok(Job {
             number,
-            supervisor: Some(Supervisor::start(Some(&namespaces), outside)?),
+            supervisor: Some(supervisor),
+            sandbox,
             view,
             tmpdir,
             has_home: self.has_home,
@@ -201,24 +210,15 @@ impl Jobs {
         Ok(made.transpose()?.map(|()| seen.join("tmp")))
     }
 
-    pub fn originals(&self) -> &Originals {
-        self.originals.get_or_init(|| self.originals_now())
-    }
-
-    /// A snapshot of the originals for a filter that refuses their changes.
-    pub fn originals_now(&self) -> Originals {
-        Originals::new(self.original_paths.clone())
-    }
-
-    /// The directories in which the jobs have the files of crash states.
-    pub fn directories(&self) -> impl Iterator<Item = &Path> {
-        let place = self.place.iter().flatten();
-        place.map(|place| &*place.base).chain([&*self.scratch])
-    }
-
-    pub fn verify_originals(&self) -> io::Result<()> {
-        let unprotected = self.originals.get().filter(|_| !self.has_namespaces());
-        unprotected.map_or(Ok(()), Originals::verify)
+    fn sandbox(
+        &self,
+        view: Option<&View>,
+        recorder: JobRecorder<'_>,
+    ) -> io::Result<Option<Arc<Sandbox>>> {
+        let base = view.map(|view| &*view.place.base);
+        let own = [Some(&*self.scratch), base, recorder.dir];
+        let own = Vec::from_iter(own.into_iter().flatten());
+        self.sandbox.sandbox(&own).map_err(io::Error::other)
     }
 
     pub fn has_namespaces(&self) -> bool {

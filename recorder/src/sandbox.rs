@@ -1,0 +1,329 @@
+//! The *sandbox* of each run that a test starts by itself: a check, an observer, a restart, or a run
+//! with a fault. Such a run sees simulated damage, so it must change no real file.
+//!
+//! The kernel enforces that with `landlock`. But a program that gets an error from Landlock looks
+//! like one that has lost data, and Landlock does not cover modes, owners and times. So the listener
+//! or the tracer shows each change to [`Sandbox::answer`] first, which applies the same rules and
+//! keeps the path of a refused one. A run with a [`Refusal`] has no verdict.
+
+#![allow(clippy::disallowed_methods)] // Real programs, real files.
+
+mod landlock;
+mod shared_temp;
+
+use std::collections::BTreeSet;
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::{Arc, Mutex};
+use std::{fmt, io};
+
+use rustix::fs::{Access, access};
+
+use crate::home::{RealHome, UserPlaces};
+use crate::originals::named;
+use crate::scratch::{ScratchDir, remove_entry};
+use crate::tracee::changes::{Change, changes, read_real_link};
+use crate::tracee::{Call, Caller};
+use crate::{lock, seccomp};
+use landlock::Grant;
+pub use landlock::{Rules, Ruleset};
+use shared_temp::SharedTemp;
+
+/// The devices that keep nothing of what is written to them, and terminals.
+const DEVICES: [&str; 8] = [
+    "/dev/null",
+    "/dev/zero",
+    "/dev/full",
+    "/dev/random",
+    "/dev/urandom",
+    "/dev/tty",
+    "/dev/ptmx",
+    TERMINALS,
+];
+const TERMINALS: &str = "/dev/pts";
+
+/// How the names of the caches begin that Python, pytest and the JVM try to write in every run. They
+/// work the same without them, so a refused change there does not count.
+const OPTIONAL_CACHES: [&str; 4] = [
+    "__pycache__",
+    ".pytest_cache",
+    "pytest-cache-files-",
+    "hsperfdata_",
+];
+
+/// What the user has chosen.
+#[derive(Debug, Clone, Default)]
+pub struct SandboxOptions {
+    /// Real files and directories that may be changed.
+    pub writable: Vec<PathBuf>,
+    pub is_off: bool,
+    /// The tested directory is the home already, so `--home` is no remedy.
+    pub has_home: bool,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum SandboxError {
+    #[error(
+        "this system can't keep checks and restarts from changing your files, because {what} is not \
+         available: {source}. That needs Linux 5.19 or later. To run them unprotected, pass \
+         --no-sandbox"
+    )]
+    Unavailable {
+        what: &'static str,
+        source: io::Error,
+    },
+    #[error("--allow-write {}: {source}", path.display())]
+    Writable { path: PathBuf, source: io::Error },
+    #[error("the sandbox can't be prepared: {0}")]
+    Io(#[from] io::Error),
+}
+
+/// The real files that a run has tried to change.
+#[derive(Debug, Clone)]
+pub struct Refusal {
+    paths: BTreeSet<PathBuf>,
+    is_in_home: bool,
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let paths = named(self.paths.iter().map(|path| path.display()));
+        let home = match self.is_in_home {
+            true => "give it a home on the tested disk with --home, ",
+            false => "",
+        };
+        write!(
+            f,
+            "tried to change {paths}, but the files outside of the tested directory are read-only. \
+             Have it write to $TMPDIR, {home}or permit the change with --allow-write PATH"
+        )
+    }
+}
+
+/// A FUSE mount of this process. Its symbolic links are not read through the kernel, because a
+/// process that is killed while it waits for itself never ends.
+pub struct OwnMount {
+    /// The mount point, without symbolic links.
+    pub root: PathBuf,
+    /// The recorded directory below it.
+    pub dir: PathBuf,
+    /// The path at which the commands see that directory.
+    pub seen: PathBuf,
+    pub read_link: Box<dyn Fn(&Path) -> Option<PathBuf> + Send>,
+}
+
+pub struct Sandbox {
+    rules: Rules,
+    /// Without symbolic links.
+    writable: Vec<PathBuf>,
+    /// The commands' `$TMPDIR`.
+    tmpdir: ScratchDir,
+    shared: SharedTemp,
+    /// `None` if the tested directory is the home.
+    user: Option<UserPlaces>,
+    mount: Mutex<Option<OwnMount>>,
+    refused: Mutex<BTreeSet<PathBuf>>,
+}
+
+/// What becomes of a change.
+enum Ruling {
+    Permitted,
+    /// It fails without a sandbox too, and `mkdir -p` and `rm -f` depend on the exact error.
+    Impossible,
+    /// A hard link from outside. Programs copy the file instead, as between two filesystems.
+    CrossDevice,
+    Refused,
+}
+
+impl SandboxOptions {
+    /// The rules for the user's paths, and those paths. Fails if the system can't enforce them.
+    fn rules(&self) -> Result<(Rules, Vec<PathBuf>), SandboxError> {
+        let unavailable = |what| move |source| SandboxError::Unavailable { what, source };
+        let rules = Rules::new().map_err(unavailable("Landlock"))?;
+        seccomp::can_listen().map_err(unavailable("seccomp"))?;
+        let writable = self.writable.iter().map(|path| {
+            fs::canonicalize(path).map_err(|source| SandboxError::Writable {
+                path: path.clone(),
+                source,
+            })
+        });
+        Ok((rules, writable.collect::<Result<_, _>>()?))
+    }
+
+    /// Fails if no sandbox with these options can be made.
+    pub fn verify(&self) -> Result<(), SandboxError> {
+        match self.is_off {
+            true => Ok(()),
+            false => self.rules().map(drop),
+        }
+    }
+
+    /// A sandbox in which the test's `own` directories are writable. `None` if it is turned off.
+    pub fn sandbox(&self, own: &[&Path]) -> Result<Option<Arc<Sandbox>>, SandboxError> {
+        if self.is_off {
+            return Ok(None);
+        }
+        let (mut rules, mut writable) = self.rules()?;
+        let tmpdir = ScratchDir(tempfile::Builder::new().prefix("afterimage-").tempdir()?);
+        // Only a command of root can continue as another user.
+        let is_root = rustix::process::geteuid().is_root();
+        let mode = if is_root { 0o1777 } else { 0o700 };
+        fs::set_permissions(tmpdir.path(), Permissions::from_mode(mode))?;
+        for dir in own.iter().chain([&tmpdir.path()]) {
+            writable.push(dir.canonicalize()?);
+        }
+        let user = UserPlaces {
+            home: RealHome::find(&[]),
+            current_dir: std::env::current_dir()?,
+        };
+        let shared = SharedTemp::new(&user.directories());
+        for path in writable.iter().chain(&shared.dirs) {
+            rules.allow(path, Grant::All)?;
+        }
+        for path in DEVICES.into_iter().chain(["/proc"]) {
+            rules.allow(path.as_ref(), Grant::Contents)?;
+        }
+        Ok(Some(Arc::new(Sandbox {
+            rules,
+            writable,
+            tmpdir,
+            shared,
+            user: (!self.has_home).then_some(user),
+            mount: Mutex::default(),
+            refused: Mutex::default(),
+        })))
+    }
+}
+
+impl Sandbox {
+    pub fn rules(&self) -> &Rules {
+        &self.rules
+    }
+
+    pub fn tmpdir(&self) -> &Path {
+        self.tmpdir.path()
+    }
+
+    /// Removes what the previous run has left in `$TMPDIR`.
+    pub fn clear_tmpdir(&self) -> io::Result<()> {
+        fs::read_dir(self.tmpdir())?.try_for_each(|entry| remove_entry(&entry?.path()))
+    }
+
+    /// A file for the output of a command, which may open it again as `/dev/stdout`.
+    pub fn output_file(&self) -> io::Result<File> {
+        tempfile::tempfile_in(self.tmpdir())
+    }
+
+    /// Has a command that this process starts enter the sandbox.
+    #[allow(unsafe_code)] // The rules are applied between fork and exec.
+    pub fn confine(&self, command: &mut Command) {
+        let rules = self.rules.clone();
+        command.env("TMPDIR", self.tmpdir());
+        // SAFETY: the closure only makes system calls, and does not allocate.
+        unsafe { command.pre_exec(move || rules.ruleset()?.enforce()) };
+    }
+
+    pub fn set_mount(&self, mount: OwnMount) {
+        *lock(&self.mount) = Some(mount);
+    }
+
+    /// The changes that were refused so far, if there were any.
+    pub fn refusal(&self) -> Option<Refusal> {
+        let paths = lock(&self.refused).clone();
+        let is_in_home =
+            (self.user.as_ref()).is_some_and(|user| paths.iter().any(|path| user.is_in_home(path)));
+        (!paths.is_empty()).then_some(Refusal { paths, is_in_home })
+    }
+
+    /// The result of a call that must not run. An error is its negated number.
+    pub fn answer(&self, caller: &Caller, call: Call) -> Option<i64> {
+        let mut refused = Vec::new();
+        for (path, change) in changes(caller, call, &|path| self.read_link(caller, path)) {
+            match self.ruling(&path, change) {
+                Ruling::Permitted => (),
+                Ruling::Impossible => return None,
+                Ruling::CrossDevice => return Some(-i64::from(libc::EXDEV)),
+                Ruling::Refused => refused.push(path),
+            }
+        }
+        let first = refused.into_iter().next()?;
+        if !is_optional_cache(&first) {
+            lock(&self.refused).insert(first);
+        }
+        Some(-i64::from(libc::EROFS))
+    }
+
+    fn read_link(&self, caller: &Caller, path: &Path) -> Option<PathBuf> {
+        if let Some(mount) = &*lock(&self.mount) {
+            if let Ok(rest) = path.strip_prefix(&mount.seen) {
+                return (mount.read_link)(&mount.dir.join(rest));
+            }
+            if path.starts_with(&mount.root) {
+                return (mount.read_link)(path);
+            }
+        }
+        // The caller's namespace may have the files of a crash state at this path.
+        match path.strip_prefix("/") {
+            Ok(rest) if !rest.starts_with("proc") => {
+                read_real_link(&caller.proc("root").join(rest))
+            }
+            _ => read_real_link(path),
+        }
+    }
+
+    fn ruling(&self, path: &Path, change: Change) -> Ruling {
+        let changes_entry = matches!(change, Change::Create | Change::Remove | Change::Replace);
+        // An entry belongs to its directory, so a writable path can't itself be removed.
+        let holder = path.parent().filter(|_| changes_entry).unwrap_or(path);
+        if self.writable.iter().any(|dir| holder.starts_with(dir))
+            || keeps_nothing(path, change)
+            || !is_optional_cache(path) && self.shared.permits(path, change)
+        {
+            return Ruling::Permitted;
+        }
+        let exists = path.symlink_metadata().is_ok();
+        let needs_access_to = match (change, exists) {
+            // The source of a link may be an open file without a name.
+            (Change::Link, false) => return Ruling::Permitted,
+            (Change::Link, true) => return Ruling::CrossDevice,
+            (Change::Attributes, true) => return Ruling::Refused,
+            (Change::Modify | Change::Write | Change::CreateUnnamed, true) => Some(path),
+            (Change::Write | Change::Create, false)
+            | (Change::Remove, true)
+            | (Change::Replace, _) => path.parent(),
+            (Change::Create, true)
+            | (
+                Change::Modify | Change::Attributes | Change::CreateUnnamed | Change::Remove,
+                false,
+            ) => None,
+        };
+        match needs_access_to.map(|path| access(path, Access::WRITE_OK)) {
+            Some(Ok(())) => Ruling::Refused,
+            _ => Ruling::Impossible,
+        }
+    }
+}
+
+/// Whether the change ends with the processes: it is to a terminal, a pipe, a file in memory, or the
+/// settings of a process.
+fn keeps_nothing(path: &Path, change: Change) -> bool {
+    let is_number = |name: &std::ffi::OsStr| name.to_string_lossy().parse::<u32>().is_ok();
+    let in_proc = path.strip_prefix("/proc").ok();
+    let is_of_process = in_proc.is_some_and(|rest| rest.iter().next().is_some_and(is_number))
+        || path.as_os_str().as_encoded_bytes().starts_with(b"/memfd:");
+    match change {
+        Change::Modify | Change::Write => {
+            is_of_process || DEVICES.iter().any(|device| path.starts_with(device))
+        }
+        Change::Attributes => is_of_process || path.parent() == Some(TERMINALS.as_ref()),
+        _ => false,
+    }
+}
+
+fn is_optional_cache(path: &Path) -> bool {
+    let mut names = path.iter().map(|name| name.to_string_lossy());
+    names.any(|name| OPTIONAL_CACHES.iter().any(|cache| name.starts_with(cache)))
+}

@@ -1,0 +1,87 @@
+//! Keeps the files that a command writes as private as the files that it has read.
+//!
+//! A recording holds the bytes of the tested files, and a report or a checkpoint quotes them. So once
+//! a command has read something that other users can't, only the owner may read its outputs.
+#![allow(clippy::disallowed_methods)] // The command line's own files are real.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File, Permissions};
+use std::io;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use afterimage_disk::recording::{Node, Op, Recording};
+use afterimage_sim::__private::atomic::{links_from, parent_of};
+
+const OTHERS_READ: u32 = 0o004;
+const OTHERS_SEARCH: u32 = 0o001;
+
+/// What keeps other users from a source of the outputs.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Barrier {
+    /// The mode of the file itself.
+    Mode,
+    /// A directory above the file. An output below it is as private already.
+    Directory(PathBuf),
+}
+
+static BARRIERS: Mutex<BTreeSet<Barrier>> = Mutex::new(BTreeSet::new());
+
+fn barriers() -> MutexGuard<'static, BTreeSet<Barrier>> {
+    BARRIERS.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The outputs may hold the contents of this real file or directory.
+pub fn note_source(path: &Path) {
+    // The error of a missing file is reported where it is read, and a pipe has no path.
+    let Ok(real) = fs::canonicalize(path) else {
+        return;
+    };
+    for path in real.ancestors() {
+        match fs::metadata(path).map(|status| (status.is_dir(), status.mode())) {
+            Ok((true, mode)) if mode & OTHERS_SEARCH == 0 => {
+                barriers().insert(Barrier::Directory(path.to_owned()));
+            }
+            Ok((false, mode)) if mode & OTHERS_READ == 0 => {
+                barriers().insert(Barrier::Mode);
+            }
+            _ => (),
+        }
+    }
+}
+
+/// The outputs may hold the contents of the files in this recording.
+pub fn note_recording(recording: &Recording) {
+    let mut before = recording.before.iter();
+    let had_one = before.any(|existing| match existing.node {
+        Node::File { .. } => existing.mode & OTHERS_READ == 0,
+        Node::Dir => existing.mode & OTHERS_SEARCH == 0,
+        _ => false,
+    });
+    let makes_one = recording.events.iter().any(|event| match event.op {
+        Op::Create { mode, .. } | Op::CreateUnnamed { mode, .. } | Op::Mode { mode, .. } => {
+            mode & OTHERS_READ == 0
+        }
+        Op::CreateDir { mode, .. } => mode & OTHERS_SEARCH == 0,
+        _ => false,
+    });
+    if had_one || makes_one {
+        barriers().insert(Barrier::Mode);
+    }
+}
+
+/// Takes the rights of the group and of others from `file`, if the output at `path` needs that. Call
+/// this before anything is written to the file.
+pub fn restrict(file: &File, path: &Path) -> io::Result<()> {
+    let target = links_from(path).last().unwrap_or_default();
+    let is_below = |dir| fs::canonicalize(parent_of(&target)).is_ok_and(|it| it.starts_with(dir));
+    let is_exposed = barriers().iter().any(|barrier| match barrier {
+        Barrier::Mode => true,
+        Barrier::Directory(dir) => !is_below(dir),
+    });
+    if is_exposed {
+        file.set_permissions(Permissions::from_mode(file.metadata()?.mode() & 0o700))?;
+    }
+    Ok(())
+}
