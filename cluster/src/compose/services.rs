@@ -11,7 +11,7 @@ use super::project::{Mapping, Project, elements, entries, text_of};
 use super::roles::{self, TableRole};
 use super::volumes::{self, VolumeUse};
 use crate::file::{NODES_MAX, SDK_VARIABLES, find_placeholder};
-use crate::model::GuestRole;
+use crate::model::{GuestRole, REGISTRY};
 
 /// Why some keys are left out. The others are only named.
 #[rustfmt::skip]
@@ -258,6 +258,10 @@ impl Translation<'_> {
         let image = text_of(&self.take("image"))
             .or(built)
             .ok_or("it has no `image` and no `build`")?;
+        // Compose refuses such a name too. In a cluster file it would be a request for a download.
+        if image.starts_with(REGISTRY) {
+            return Err(format!("the name of its image can't begin with {REGISTRY}"));
+        }
         if is_built {
             self.remarks.leave_out(
                 self.name,

@@ -1,4 +1,7 @@
-//! Exports an image by its name, with the first of docker, podman and skopeo that knows it.
+//! Exports an image by its name, from docker or podman, or with skopeo if the name has a transport.
+//!
+//! Only a name that begins with `docker://` reaches a registry. A plain name may be that of an image which
+//! the user builds, and a registry may have a stranger's image under it. `image inspect` and `save` never pull.
 
 use std::io::ErrorKind;
 use std::process::{Command, Stdio};
@@ -9,13 +12,13 @@ use super::blobs::Blobs;
 use super::cache::Cache;
 use super::manifests::{self, digest_of, hex_of};
 use super::{Image, only_image};
-use crate::model::excerpt;
+use crate::model::{REGISTRY, excerpt};
 
 const ENGINES: [&str; 2] = ["docker", "podman"];
 const SKOPEO: &str = "skopeo";
 const PLATFORM_OPTIONS: [&str; 2] = ["--override-os=linux", "--override-arch=amd64"];
 /// A name that begins with one of these is for skopeo alone.
-const TRANSPORTS: [&str; 3] = ["docker://", "docker-daemon:", "containers-storage:"];
+const TRANSPORTS: [&str; 3] = [REGISTRY, "docker-daemon:", "containers-storage:"];
 const MESSAGE_CHARS_MAX: usize = 200;
 
 /// Returns the standard output, or `None` if the program is not installed.
@@ -52,9 +55,11 @@ pub fn export(name: &str, cache: &Cache) -> Result<Image, String> {
     if !name.starts_with(|c: char| c.is_ascii_alphanumeric()) || !name.chars().all(is_allowed) {
         return Err("it is no path that exists, and no valid name".to_owned());
     }
-    let has_transport = TRANSPORTS.iter().any(|it| name.starts_with(it));
+    if TRANSPORTS.iter().any(|it| name.starts_with(it)) {
+        return copy_with_skopeo(name, cache);
+    }
     let mut failures = Vec::new();
-    for engine in ENGINES.into_iter().filter(|_| !has_transport) {
+    for engine in ENGINES {
         match run(engine, &["image", "inspect", "--format", "{{.Id}}", name]) {
             Ok(Some(id)) => {
                 let id = String::from_utf8_lossy(&id);
@@ -66,26 +71,33 @@ pub fn export(name: &str, cache: &Cache) -> Result<Image, String> {
             Err(why) => failures.push(why),
         }
     }
-    // A registry knows an image by the digest of its manifest, and not by that of its configuration.
-    if hex_of(name).is_none() {
-        let source = format!("{}{name}", if has_transport { "" } else { TRANSPORTS[0] });
-        let skopeo = |args: &[&str]| run(SKOPEO, &[&PLATFORM_OPTIONS, args].concat());
-        match skopeo(&["inspect", "--raw", "--config", &source]) {
-            Ok(Some(config)) => {
-                let id = digest_of(Sha256::new_with_prefix(config));
-                let save = |archive: &str| {
-                    skopeo(&["copy", &source, &format!("docker-archive:{archive}")])
-                };
-                return save_once(name, &id, cache, save);
-            }
-            Ok(None) => {}
-            Err(why) => failures.push(why),
-        }
+    if failures.is_empty() {
+        failures.push("neither docker nor podman is installed".to_owned());
     }
-    Err(match failures[..] {
-        [] => "none of docker, podman and skopeo is installed to export it".to_owned(),
-        _ => failures.join("; "),
-    })
+    // A registry knows an image by the digest of its manifest, and not by that of its configuration.
+    let download = match hex_of(name) {
+        Some(_) => String::new(),
+        None => format!(
+            ". If it is a registry's image, `image = \"{REGISTRY}{name}\"` lets skopeo download it"
+        ),
+    };
+    Err(format!(
+        "{}. No registry was asked. Build or pull the image first, or name an archive of \
+         `docker save` or an OCI layout in `images`{download}",
+        failures.join("; ")
+    ))
+}
+
+fn copy_with_skopeo(source: &str, cache: &Cache) -> Result<Image, String> {
+    if source.starts_with(REGISTRY) {
+        (cache.note)(&format!("asking the registry for the image {source}"));
+    }
+    let skopeo = |args: &[&str]| run(SKOPEO, &[&PLATFORM_OPTIONS, args].concat());
+    let config = skopeo(&["inspect", "--raw", "--config", source])?;
+    let config = config.ok_or("such a name needs skopeo, which is not installed")?;
+    let id = digest_of(Sha256::new_with_prefix(config));
+    let save = |archive: &str| skopeo(&["copy", source, &format!("docker-archive:{archive}")]);
+    save_once(source, &id, cache, save)
 }
 
 /// `id` is the program's own digest of the image. `save` writes the image to an archive at a path.

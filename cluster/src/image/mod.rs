@@ -111,7 +111,7 @@ impl<'a> ImageFinder<'a> {
             others.extend(rest);
         }
         engines::export(name, cache).map_err(|why| match self.collections {
-            [] => format!("{why}. Name an archive of `docker save` or an OCI layout in `images`"),
+            [] => why,
             _ => format!("`images` has only {}, and {why}", names_of(&others)),
         })
     }

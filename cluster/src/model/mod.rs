@@ -24,8 +24,8 @@ pub use self::harm::{Harm, Headline};
 pub use self::node_files::{Halt, NodeFiles, NodeTimes, Start, TellingTime};
 pub use self::role::GuestRole;
 pub use self::runbook::{ActionStep, ActionTarget, Runbook, RunbookAction};
-pub(crate) use self::settings::image_key;
 pub use self::settings::{Focus, ImageOptions, RunSettings};
+pub(crate) use self::settings::{REGISTRY, image_key};
 pub(crate) use self::text::excerpt;
 pub use self::text::millis;
 pub(crate) use self::trace::{

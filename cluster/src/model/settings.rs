@@ -27,6 +27,9 @@ pub struct ImageOptions {
     pub note: fn(&str),
 }
 
+/// How the name of an image begins if the user wants it to be downloaded.
+pub(crate) const REGISTRY: &str = "docker://";
+
 /// The key of an image among the hashes of a seed file.
 pub(crate) fn image_key(name: &str) -> String {
     format!("image {name}")

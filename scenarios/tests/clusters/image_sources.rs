@@ -113,7 +113,8 @@ fn a_bad_image_is_refused_with_its_cause() {
         ("huge", "more than 8 GiB"),
         ("images", "it has several images"),
         ("absent.tar", "cannot read it"),
-        ("absent", "none of docker, podman and skopeo is installed"),
+        ("absent", "neither docker nor podman is installed"),
+        ("docker://absent", "needs skopeo"),
         ("--help", "no valid name"),
     ] {
         shell.refuses_image(image, expected);
@@ -125,9 +126,9 @@ fn a_bad_image_is_refused_with_its_cause() {
 fn each_engine_exports_an_image_once_until_it_changes() {
     let shell = require!(with_base_image());
     shell.add_layer("base", "next", "touch next", "next");
-    for engine in ["docker", "podman", "skopeo"] {
+    for (engine, transport) in [("docker", ""), ("podman", ""), ("skopeo", "docker://")] {
         shell.mock_engine(engine);
-        shell.put_cluster(&file(&node("app:1", "true")), "");
+        shell.put_cluster(&file(&node(&format!("{transport}app:1"), "true")), "");
         for (tag, exports) in [("base", 1), ("next", 2)] {
             shell.sh(
                 &format!(
@@ -139,7 +140,7 @@ fn each_engine_exports_an_image_once_until_it_changes() {
             assert!(!shell.with_mocks(REPLAY, 0).contains("unpacking"));
             assert_eq!(shell.read("calls").matches("image.tar").count(), exports);
         }
-        shell.put_cluster(&file(&node("app:2", "true")), "");
+        shell.put_cluster(&file(&node(&format!("{transport}app:2"), "true")), "");
         assert!(
             shell
                 .with_mocks(REPLAY, 2)
@@ -147,6 +148,32 @@ fn each_engine_exports_an_image_once_until_it_changes() {
         );
         shell.sh("rm -r cache", 0);
     }
+}
+
+#[test]
+fn an_image_that_is_not_built_yet_is_not_taken_from_a_registry() {
+    let shell = require!(with_base_image());
+    shell.sh("skopeo copy -q oci:images:base docker-archive:saved.tar", 0);
+    shell.mock_engine("skopeo");
+    shell.put_cluster(&file(&node("docker://app:1", "true")), "");
+    assert!(shell.with_mocks(REPLAY, 0).contains("asking the registry"));
+
+    // The registry's image of that name is in the cache by now.
+    shell.sh("rm calls", 0);
+    shell.put(
+        "compose.yaml",
+        "services: { db: { build: ., image: 'app:1' } }",
+    );
+    shell.with_mocks("compose", 0);
+    let text = shell.with_mocks("cluster cluster.toml --seeds 1", 2);
+    assert!(text.contains("Build or pull the image first"), "{text}");
+    assert!(!shell.path("calls").exists());
+
+    shell.put(
+        "compose.yaml",
+        "services: { db: { build: ., image: 'docker://app:1' } }",
+    );
+    shell.refuses("compose --out other.toml", "can't begin with docker://");
 }
 
 #[test]
