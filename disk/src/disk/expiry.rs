@@ -8,7 +8,7 @@
 //! | one that is in the journal, such as a rename | ext4's `commit`, 5 s | 6 s |
 //! | the same | xfs's `xfssyncd_centisecs`, btrfs's `commit`, 30 s | 32 s |
 //! | a dirty page | `dirty_expire_centisecs`, then the next `dirty_writeback_centisecs`, then a commit for its new blocks | 30 s + 5 s + the above |
-//! | a page of a file that has replaced another | none: the filesystem writes it at once | that of the journal |
+//! | a page of a file that has replaced another | none, if the filesystem writes it at once | that of the journal |
 //!
 //! The kernel rounds its timers up. See `wb_check_old_data_flush` in Linux's `fs/fs-writeback.c`.
 //! `disk/tests/data/write-back` measures the limits on real filesystems.
@@ -74,17 +74,20 @@ pub(super) enum Replacement {
     /// The file is truncated to nothing, written and closed.
     Truncation,
     /// The file is renamed over another.
-    Rename,
+    Rename { is_old_empty: bool },
 }
 
 impl Replacement {
-    /// See ext4's `auto_da_alloc`, `XFS_ITRUNCATED`, `BTRFS_INODE_FLUSH_ON_CLOSE` and `btrfs_rename`.
-    fn is_written_early(self, profile: &Profile) -> bool {
+    /// See `ext4_alloc_da_blocks`, `xfs_file_release`, `btrfs_release_file` and `btrfs_rename`. The first
+    /// two do nothing unless a write waits for a block.
+    fn is_written_early(self, profile: &Profile, has_delayed_blocks: impl FnOnce() -> bool) -> bool {
         match profile.log {
             MetadataLog::None => false,
-            MetadataLog::File => true,
-            MetadataLog::Whole if profile.growth == Growth::WithData => self == Self::Truncation,
-            MetadataLog::Whole => profile.allocates_on_rename(),
+            MetadataLog::File => self != Self::Rename { is_old_empty: true },
+            MetadataLog::Whole if profile.growth == Growth::WithData => {
+                self == Self::Truncation && has_delayed_blocks()
+            }
+            MetadataLog::Whole => profile.allocates_on_rename() && has_delayed_blocks(),
         }
     }
 }
@@ -124,7 +127,7 @@ impl State {
 
     pub(super) fn note_replacement(&mut self, inode: u64, how: Replacement) {
         let is_timed = !self.op_times.0.is_empty();
-        if is_timed && how.is_written_early(&self.profile) {
+        if is_timed && how.is_written_early(&self.profile, || self.has_delayed_blocks(inode)) {
             let write = EarlyWrite {
                 inode,
                 last: self.latest_op(),

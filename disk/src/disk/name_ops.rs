@@ -182,8 +182,9 @@ impl State {
             (_, Some(Node::Dir(_))) => return Err(ErrorKind::IsADirectory.into()),
             _ => (),
         }
-        if let (Node::File(inode), Some(_)) = (&node, &replaced) {
-            self.note_replacement(*inode, Replacement::Rename);
+        if let (Node::File(inode), Some(old)) = (&node, &replaced) {
+            let is_old_empty = matches!(old, Node::File(old) if self.file(*old).cache_len == 0);
+            self.note_replacement(*inode, Replacement::Rename { is_old_empty });
             if self.allocates_on_rename {
                 self.allocate_delayed_blocks(*inode, attempt.op);
             }
@@ -195,11 +196,15 @@ impl State {
         Ok(())
     }
 
-    /// The kernel does nothing unless a write waits for a block: preallocated ones do not count.
-    fn allocate_delayed_blocks(&mut self, inode: u64, op: OpId) {
+    /// Whether a write waits for a block. An overwrite does not, nor does a write to a preallocated block.
+    pub(super) fn has_delayed_blocks(&self, inode: u64) -> bool {
         let pending = FilePending::of(inode, self.file(inode), self);
-        if (pending.has_batch && pending.needs_log(0)
-            || pending.sectors.iter().any(|version| version.allocates))
+        pending.has_batch && pending.needs_log(0)
+            || pending.sectors.iter().any(|version| version.allocates)
+    }
+
+    fn allocate_delayed_blocks(&mut self, inode: u64, op: OpId) {
+        if self.has_delayed_blocks(inode)
             && let Some(length) = self.file_mut(inode).lengths.last_mut()
         {
             length.logged_by.get_or_insert(op);

@@ -93,6 +93,52 @@ fn an_early_write_back_needs_a_replacement_and_counts_from_the_close() {
 }
 
 #[test]
+fn ext4_and_xfs_write_early_only_if_a_block_is_not_allocated_yet() {
+    let left = |profile, prepare: &str, is_renamed: bool, len: usize, age_s: u64| {
+        let mut rig = Rig::after_on(profile, "");
+        rig.run_at(0, "create f; write f A5; create t; sync");
+        let name = if is_renamed { "t" } else { "f" };
+        let file = rig.open(name);
+        file.set_len(0).unwrap();
+        match prepare {
+            "allocate" => file.allocate(0, 4096).unwrap(),
+            _ => file.write_all_at(&[b'C'; 4096], 0).unwrap(),
+        }
+        rig.disk.sync_all();
+        file.write_all_at(&vec![b'B'; len], 0).unwrap();
+        drop(file);
+        if is_renamed {
+            rig.run("rename t f");
+        }
+        date_operations(&rig.disk, 0);
+        rig.worst_at(age_s * SECOND_US)
+    };
+    for (profile, is_renamed, early_s, late_s) in [
+        (Profile::EXT4_ORDERED, true, 6, 41),
+        (Profile::EXT4_ORDERED, false, 6, 41),
+        (Profile::XFS, false, 32, 67),
+    ] {
+        for prepare in ["allocate", "write"] {
+            let has_data = |len, age_s| left(profile, prepare, is_renamed, len, age_s).contains('B');
+            let case = format!("{profile}, {prepare}, {is_renamed}");
+            assert!(!has_data(4096, late_s - 1), "{case}");
+            assert!(has_data(4096, late_s), "{case}");
+            assert!(has_data(4097, early_s), "{case}");
+        }
+    }
+    assert!(left(Profile::BTRFS, "allocate", true, 4096, 32).contains('B'));
+}
+
+#[test]
+fn btrfs_does_not_write_a_file_early_that_replaces_an_empty_one() {
+    let mut rig = Rig::after_on(Profile::BTRFS, "");
+    rig.run_at(0, "create f; sync");
+    rig.run_at(0, "create t; write t B5; rename t f");
+    assert_eq!(rig.worst_at(66 * SECOND_US), "f=");
+    assert_eq!(rig.worst_at(67 * SECOND_US), "f=B5");
+}
+
+#[test]
 fn nothing_expires_on_posix_worst_or_after_an_error() {
     let mut rig = Rig::new();
     rig.run_at(0, "create f; write f A5");
