@@ -55,7 +55,8 @@ impl Cluster {
         images: &ImageOptions,
     ) -> Result<Self, String> {
         let file = Arc::new(file);
-        let machines = Machines::find(&file, &dir, images)?;
+        let machines =
+            Machines::find(&file, &dir, images).map_err(|why| file.variables.mask(&why))?;
         let mut hashes = file.hashes(&dir);
         hashes.extend(machines.hashes.clone());
         Ok(Cluster {

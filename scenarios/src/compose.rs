@@ -2,7 +2,6 @@
 
 #![allow(clippy::disallowed_methods)] // The user's files and variables are real.
 
-use std::env;
 use std::fs::File;
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -12,6 +11,7 @@ use afterimage_disk::__private::safe_line;
 use afterimage_sim::__private::atomic::parent_of;
 
 use crate::cli::{self, ComposeArgs};
+use crate::cluster::user_variables;
 use crate::error::Error;
 use crate::out::Out;
 use crate::status::Status;
@@ -62,14 +62,12 @@ pub fn compose(args: &ComposeArgs) -> Result<Status, Error> {
         .iter()
         .map(|it| absolute(it))
         .collect::<Result<Vec<_>, _>>()?;
-    let variables = env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     let converted = convert_compose(&ComposeOptions {
         files: &files,
         profiles: &args.profile,
         images: &images,
         dir: &absolute(parent_of(&path))?,
-        env: variables.collect(),
+        env: user_variables(),
     });
     let converted = converted.map_err(Error::Other)?;
     match File::create_new(&path).and_then(|mut file| file.write_all(converted.text.as_bytes())) {

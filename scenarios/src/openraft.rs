@@ -73,14 +73,20 @@ pub fn hand_over(args: &[OsString]) -> Result<Status, Error> {
     let target = root.join("target").join("openraft");
     let built = Command::new(&cargo)
         .args(["build", "--quiet", "--release", "--package", PROGRAM])
+        // A seed file can lead here, and that is no request for a download.
+        .arg("--offline")
         .arg("--manifest-path")
-        .arg(manifest)
+        .arg(&manifest)
         .arg("--target-dir")
         .arg(&target)
         .status()
         .map_err(Error::io("run", cargo))?;
     if !built.success() {
         // Cargo has already printed the error.
+        out::note(&format!(
+            "if its libraries are missing, download them with: cargo fetch --manifest-path {}",
+            cli::shell_path(&manifest.to_string_lossy())
+        ));
         return Ok(Status::Usage);
     }
     let program = target

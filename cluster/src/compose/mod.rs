@@ -6,10 +6,10 @@
 #![allow(clippy::disallowed_methods)] // The user's compose files are real.
 
 mod project;
+mod references;
 mod roles;
 mod services;
 mod text;
-mod variables;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -75,10 +75,13 @@ fn lines(remarks: BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
 pub fn convert_compose(options: &ComposeOptions) -> Result<Converted, String> {
     let mut remarks = Remarks::default();
     let project = Project::read(options, &mut remarks)?;
-    let tables = services::tables(&project, options.dir, &mut remarks)?;
+    let mut tables = services::tables(&project, options.dir, &mut remarks)?;
+    let addresses = services::move_addresses(&project, &mut tables, &mut remarks);
+    let variables = references::sources(&project, &tables, addresses, &mut remarks);
     let (left_out, notes) = (lines(remarks.left_out), lines(remarks.notes));
-    let text = text::print(options, &tables, &left_out, &notes);
-    if let Err(why) = ClusterFile::parse(&text) {
+    let text = text::print(options, &variables, &tables, &left_out, &notes);
+    let resolve = |file: ClusterFile| file.resolved(&text, options.dir, options.env.clone());
+    if let Err(why) = ClusterFile::parse(&text).and_then(resolve) {
         let number = why
             .trim_start_matches("line ")
             .split(':')

@@ -3,16 +3,17 @@
 //! Each key that may be a list or a mapping becomes a mapping, and each path becomes absolute. Then
 //! one rule merges services: mappings are merged, lists other than commands are joined, and anything
 //! else is replaced.
+//!
+//! A variable may be a secret, so what a program gets has only a reference to it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use serde_json::{Map, Value, json};
 
-use super::variables::Variables;
 use super::{ComposeOptions, Remarks, volumes};
+use crate::file::interpolation::{Definition, Definitions, Form, Variables, read_text, reference};
 
-const FILE_BYTES_MAX: u64 = 1 << 20;
 const EXTENDS_MAX: usize = 16;
 /// The keys of a file that are used, or mean nothing.
 const KNOWN_KEYS: [&str; 7] = [
@@ -28,6 +29,24 @@ pub struct Project {
     pub services: BTreeMap<String, Mapping>,
     /// The file of each config and secret, by its section and its name.
     pub files: BTreeMap<(&'static str, String), PathBuf>,
+    /// What the services may refer to, by its name in the cluster file's `variables`.
+    pub variables: Definitions,
+    /// The project's `.env`, as the cluster file names it.
+    pub env_file: String,
+}
+
+/// `path` has the keys that lead to a value of a compose file.
+fn form_at(path: &[&str]) -> Form {
+    match path {
+        [
+            "services",
+            _,
+            "command" | "entrypoint" | "environment" | "user" | "working_dir",
+            ..,
+        ]
+        | ["services", _, "healthcheck", "test"] => Form::Reference,
+        _ => Form::Value,
+    }
 }
 
 /// A scalar as text. Anything else has none.
@@ -50,19 +69,6 @@ pub fn elements(value: &Value) -> &[Value] {
 
 pub fn entries(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
     value.as_object().into_iter().flatten()
-}
-
-fn read_text(path: &Path) -> Result<String, String> {
-    let unreadable = |error| format!("cannot read {}: {error}", path.display());
-    let status = path.metadata().map_err(unreadable)?;
-    if !status.is_file() || status.len() > FILE_BYTES_MAX {
-        return Err(format!(
-            "{} must be a regular file of at most 1 MiB",
-            path.display()
-        ));
-    }
-    let text = std::fs::read_to_string(path).map_err(unreadable)?;
-    Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n"))
 }
 
 fn merge(base: &mut Mapping, over: Mapping) {
@@ -98,6 +104,10 @@ fn as_mapping(
 
 struct Reader<'a> {
     variables: Variables,
+    /// The variables of each `env_file`, by their names in the cluster file.
+    of_env_files: Definitions,
+    /// The directory of the cluster file.
+    cluster_dir: &'a Path,
     remarks: &'a mut Remarks,
 }
 
@@ -118,18 +128,41 @@ impl Reader<'_> {
             ));
         };
         mapping.retain(|key, _| !key.starts_with("x-"));
-        self.interpolate(&mut document).map_err(in_file)?;
+        self.interpolate(&mut document, &[]).map_err(in_file)?;
         Ok(document)
     }
 
-    fn interpolate(&mut self, value: &mut Value) -> Result<(), String> {
+    fn interpolate(&mut self, value: &mut Value, path: &[&str]) -> Result<(), String> {
         match value {
-            Value::String(text) => *text = self.variables.interpolate(text)?,
-            Value::Array(all) => all.iter_mut().try_for_each(|it| self.interpolate(it))?,
-            Value::Object(all) => all.values_mut().try_for_each(|it| self.interpolate(it))?,
+            Value::String(text) => *text = self.variables.interpolate(text, form_at(path))?,
+            Value::Array(all) => all
+                .iter_mut()
+                .try_for_each(|it| self.interpolate(it, path))?,
+            Value::Object(all) => {
+                for (key, inner) in all {
+                    self.interpolate(inner, &[path, &[key.as_str()]].concat())?;
+                }
+            }
             _ => {}
         }
         Ok(())
+    }
+
+    /// An entry of `environment` without a value passes on the user's variable of that name.
+    fn environment(&mut self, entries: Mapping) -> Result<Mapping, String> {
+        let mut all = Mapping::new();
+        for (name, mut value) in entries {
+            if name.contains("{$") {
+                return Err(format!(
+                    "`environment` has a variable in the name {name}; write that name out"
+                ));
+            }
+            if value.is_null() {
+                value = self.variables.get(&name).map(|_| reference(&name)).into();
+            }
+            all.insert(name, value);
+        }
+        Ok(all)
     }
 
     /// The service of the document at `path`, whose relative paths begin at `dir`.
@@ -181,17 +214,14 @@ impl Reader<'_> {
             };
             let mapping = match key.as_str() {
                 "environment" => {
-                    let mut all = as_mapping(value, |it| {
+                    let all = as_mapping(value, |it| {
                         let text = text(it)?;
                         let pair = text
                             .split_once('=')
                             .map(|(name, value)| (name.to_owned(), value.into()));
                         Ok(pair.unwrap_or((text, Value::Null)))
                     })?;
-                    for (name, value) in all.iter_mut().filter(|(_, value)| value.is_null()) {
-                        *value = self.variables.get(name).into();
-                    }
-                    all
+                    self.environment(all)?
                 }
                 "env_file" => self.env_files(name, &value, dir)?,
                 "depends_on" | "networks" => as_mapping(value, |it| Ok((text(it)?, json!({}))))?,
@@ -220,8 +250,12 @@ impl Reader<'_> {
                 continue;
             }
             let read = self.variables.read_file(&read_text(&dir.join(&name))?);
-            let read = read.map_err(|why| format!("{name}: {why}"))?;
-            all.extend(read.into_iter().map(|(name, value)| (name, value.into())));
+            let path = volumes::relative(&dir.join(&name), self.cluster_dir);
+            for (variable, definition) in read.map_err(|why| format!("{name}: {why}"))? {
+                let declared = format!("{path}:{variable}");
+                all.insert(variable, reference(&declared).into());
+                self.of_env_files.insert(declared, definition);
+            }
         }
         Ok(all)
     }
@@ -230,15 +264,17 @@ impl Reader<'_> {
 impl Project {
     pub fn read(options: &ComposeOptions, remarks: &mut Remarks) -> Result<Project, String> {
         let dir = options.files[0].parent().expect("the path is absolute");
-        let mut variables = Variables {
-            own: options.env.clone(),
-            ..Variables::default()
-        };
+        let mut variables = Variables::new(options.env.clone());
         if dir.join(".env").is_file() {
             let read = variables.read_file(&read_text(&dir.join(".env"))?);
             variables.defaults = read.map_err(|why| format!(".env: {why}"))?;
         }
-        let mut reader = Reader { variables, remarks };
+        let mut reader = Reader {
+            variables,
+            of_env_files: Definitions::new(),
+            cluster_dir: options.dir,
+            remarks,
+        };
         let mut project = Project {
             name: dir
                 .file_name()
@@ -247,6 +283,8 @@ impl Project {
                 .into_owned(),
             services: BTreeMap::new(),
             files: BTreeMap::new(),
+            variables: Definitions::new(),
+            env_file: volumes::relative(&dir.join(".env"), options.dir),
         };
         for path in options.files {
             let document = reader.document(path)?;
@@ -280,14 +318,22 @@ impl Project {
             }
             project.name = text_of(&document["name"]).unwrap_or(project.name);
         }
-        let Reader {
-            mut variables,
-            remarks,
-        } = reader;
+        project.variables = reader.of_env_files;
+        project.finish(options, reader.variables, remarks);
+        Ok(project)
+    }
+
+    /// Applies the variables that concern the whole project.
+    fn finish(
+        &mut self,
+        options: &ComposeOptions,
+        mut variables: Variables,
+        remarks: &mut Remarks,
+    ) {
         let name = variables
             .get("COMPOSE_PROJECT_NAME")
             .filter(|it| !it.is_empty());
-        project.name = as_project_name(&name.unwrap_or(project.name));
+        self.name = as_project_name(name.as_ref().unwrap_or(&self.name));
         let active = match options.profiles {
             [] => (variables.get("COMPOSE_PROFILES").iter())
                 .flat_map(|all| all.split(',').map(|it| it.trim().to_owned()))
@@ -296,8 +342,8 @@ impl Project {
         };
         for (names, what) in [
             (
-                variables.used,
-                "these variables have the values of your environment",
+                variables.copied,
+                "outside of commands and `environment`, as in the names of images, these variables are written with their values",
             ),
             (
                 variables.unset,
@@ -308,7 +354,12 @@ impl Project {
                 remarks.note("", format!("{what}: {}", Vec::from_iter(names).join(", ")));
             }
         }
-        project.services.retain(|name, service| {
+        self.variables.extend(variables.defaults);
+        for (name, value) in variables.own {
+            let needs = BTreeSet::new();
+            self.variables.insert(name, Definition { value, needs });
+        }
+        self.services.retain(|name, service| {
             let profiles = service.remove("profiles").unwrap_or_default();
             let profiles = Vec::from_iter(elements(&profiles).iter().filter_map(text_of));
             let is_chosen = |it: &String| it == "*" || profiles.contains(it);
@@ -321,6 +372,5 @@ impl Project {
             }
             is_active
         });
-        Ok(project)
     }
 }

@@ -10,7 +10,8 @@ use super::Remarks;
 use super::project::{Mapping, Project, elements, entries, text_of};
 use super::roles::{self, TableRole};
 use super::volumes::{self, VolumeUse};
-use crate::file::{NODES_MAX, SDK_VARIABLES, find_placeholder};
+use crate::file::interpolation::reference;
+use crate::file::{NODES_MAX, SDK_VARIABLES, find_placeholder, replace_addresses, split_words};
 use crate::model::{GuestRole, REGISTRY};
 
 /// Why some keys are left out. The others are only named.
@@ -125,7 +126,6 @@ pub fn tables(project: &Project, dir: &Path, remarks: &mut Remarks) -> Result<Ve
         None => return Err("it has no `services` to run".to_owned()),
         Some(first) => (first.role, first.reason) = (TableRole::Node, None),
     }
-    replace_addresses(project, &mut tables, remarks);
     note_shared_volumes(project, remarks);
     Ok(tables)
 }
@@ -272,11 +272,20 @@ impl Translation<'_> {
         for key in ["entrypoint", "command"] {
             let words = match self.take(key) {
                 Value::Null => continue,
-                // Compose splits the line as a shell would, but runs none. A `#` begins no comment.
+                // A variable may stand for several words, or have quotes.
+                Value::String(line)
+                    if self
+                        .project
+                        .variables
+                        .keys()
+                        .any(|name| line.contains(&reference(name))) =>
+                {
+                    let element = BTreeMap::from([("split", line)]);
+                    self.keys.push((key, vec![element].into()));
+                    continue;
+                }
                 Value::String(line) => {
-                    let words = shlex::split(&line.replace('#', "\0"));
-                    let words = words.ok_or_else(|| format!("a quote of `{key}` is not closed"))?;
-                    words.iter().map(|word| word.replace('\0', "#")).collect()
+                    split_words(&line).ok_or_else(|| format!("a quote of `{key}` is not closed"))?
                 }
                 list => Vec::from_iter(elements(&list).iter().filter_map(text_of)),
             };
@@ -412,7 +421,12 @@ fn note_shared_volumes(project: &Project, remarks: &mut Remarks) {
 }
 
 /// The simulator chooses the addresses, so the fixed ones are replaced wherever a table has them.
-fn replace_addresses(project: &Project, tables: &mut [Table], remarks: &mut Remarks) {
+/// Returns the new address for each.
+pub fn move_addresses(
+    project: &Project,
+    tables: &mut [Table],
+    remarks: &mut Remarks,
+) -> BTreeMap<String, String> {
     let (mut new, mut numbers) = (BTreeMap::new(), BTreeMap::<TableRole, u64>::new());
     for table in tables.iter() {
         let last = numbers.entry(table.role).or_default();
@@ -438,22 +452,12 @@ fn replace_addresses(project: &Project, tables: &mut [Table], remarks: &mut Rema
     for (_, value) in tables.iter_mut().flat_map(|table| &mut table.keys) {
         replace_in(value, &new);
     }
+    new
 }
 
 fn replace_in(value: &mut toml::Value, new: &BTreeMap<String, String>) {
-    let is_border = |c: char| !c.is_ascii_digit() && c != '.';
     match value {
-        toml::Value::String(text) => {
-            let replaced = text.split_inclusive(is_border).map(|part| {
-                let word = part.trim_end_matches(is_border);
-                format!(
-                    "{}{}",
-                    new.get(word).map_or(word, String::as_str),
-                    &part[word.len()..]
-                )
-            });
-            *text = replaced.collect();
-        }
+        toml::Value::String(text) => *text = replace_addresses(text, new),
         toml::Value::Array(all) => all.iter_mut().for_each(|it| replace_in(it, new)),
         toml::Value::Table(all) => all.iter_mut().for_each(|(_, it)| replace_in(it, new)),
         _ => {}

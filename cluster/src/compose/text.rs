@@ -5,18 +5,30 @@ use afterimage_disk::__private::safe_line;
 use super::ComposeOptions;
 use super::services::Table;
 use super::volumes::relative;
+use crate::file::VariableSources;
 
 const ADVICE: &str = "\
 # Nodes take faults. Change a table's header if its service is something else.
 # The workload is the images' test templates. Without any, add a `model` and an [[adapter]].
 ";
 
+/// Prints no header, which would take in the keys that follow.
 fn pair(key: &str, value: &toml::Value) -> String {
-    toml::Table::from_iter([(key.to_owned(), value.clone())]).to_string()
+    let Some(entries) = value.as_table() else {
+        return format!("{key} = {value}\n");
+    };
+    let dotted = |(name, value): (&String, &toml::Value)| {
+        format!(
+            "{key}.{}",
+            toml::Table::from_iter([(name.clone(), value.clone())])
+        )
+    };
+    entries.iter().map(dotted).collect()
 }
 
 pub fn print(
     options: &ComposeOptions,
+    variables: &VariableSources,
     tables: &[Table],
     left_out: &[String],
     notes: &[String],
@@ -39,6 +51,11 @@ pub fn print(
     if !options.images.is_empty() {
         text += &pair("images", &seen_from_file(options.images).into());
     }
+    if let Some(env_file) = &variables.env_file {
+        text += &pair("variables", &variables.names.clone().into());
+        text += &pair("env_file", &env_file.clone().into());
+        text += &pair("addresses", &variables.addresses.clone().into());
+    }
     for table in tables {
         let header = table.role.header();
         text += "\n";
@@ -50,16 +67,7 @@ pub fn print(
             text += &format!("count = {}\n", table.count);
         }
         for (key, value) in &table.keys {
-            match value.as_table() {
-                Some(entries) => {
-                    text.extend(
-                        entries
-                            .iter()
-                            .map(|(name, value)| format!("{key}.{}", pair(name, value))),
-                    );
-                }
-                None => text += &pair(key, value),
-            }
+            text += &pair(key, value);
         }
     }
     text

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use afterimage_engine::NodeId;
 use afterimage_history::__private::DataModel;
 
+use super::{VariableSources, VariableValues};
 use crate::known::KnownText;
 use crate::model::{AdapterSetup, FaultClass, GuestRole, Runbook};
 
@@ -29,6 +30,9 @@ pub struct ClusterFile {
     pub servers: u32,
     /// What each of the machines is called, and when it starts.
     pub hosts: Vec<Host>,
+    pub(crate) variable_sources: VariableSources,
+    /// Empty until the file is resolved.
+    pub(crate) variables: VariableValues,
     /// The layouts and archives in which the names of images are looked up.
     pub images: Vec<String>,
     /// The test templates that may be the workload. `None` if the file does not say.

@@ -135,9 +135,10 @@ impl ClusterFile {
         let images = self.all_commands().flat_map(|command| &command.image);
         let of_images = images.flat_map(|image| image.mounts.values().chain([&image.name]));
         let of_images = of_images.chain(&self.images).map(|path| dir.join(path));
+        let of_variables = self.variable_sources.files().map(|path| dir.join(path));
         let named = named.flat_map(BTreeMap::into_values);
         named
-            .chain(of_images.filter(|path| path.exists()))
+            .chain(of_images.chain(of_variables).filter(|path| path.exists()))
             .collect()
     }
 
@@ -146,9 +147,10 @@ impl ClusterFile {
         let hex = |hash: u64| format!("{hash:#018x}");
         let mut files = BTreeMap::from_iter(self.all_commands().flat_map(|it| it.named_paths(dir)));
         files.retain(|_, path| path.is_file());
-        let hashes = files
-            .into_iter()
-            .map(|(word, path)| (word, hash_of(&path).map_or("unreadable".to_owned(), hex)));
+        let hashes = files.into_iter().map(|(word, path)| {
+            let hash = hash_of(&path).map_or("unreadable".to_owned(), hex);
+            (self.variables.mask(&word), hash)
+        });
         let has_path = self.all_commands().any(|command| command.image.is_none());
         let path = has_path.then(|| ("$PATH".to_owned(), hex(xxh3_64(search_path().as_bytes()))));
         hashes.chain(path).collect()

@@ -2,7 +2,7 @@
 
 use toml::Spanned;
 
-use super::program::Placed;
+use super::program::{FileContext, Placed};
 use super::{Host, Mistake, mistake};
 use crate::model::GuestRole;
 
@@ -21,11 +21,9 @@ impl Host {
     }
 }
 
-/// `nodes` is the value of `{nodes}`.
 pub fn read(
-    text: &str,
+    context: FileContext,
     machines: &[Placed],
-    nodes: &str,
     has_adapters: bool,
 ) -> Result<Vec<Host>, Mistake> {
     let mut hosts = Vec::new();
@@ -44,7 +42,7 @@ pub fn read(
                 program,
                 ..*machine
             }
-            .command(text, nodes)
+            .command(context)
         });
         hosts.push(Host {
             names,

@@ -3,12 +3,16 @@
 mod description;
 mod host_files;
 mod hosts;
+pub mod interpolation;
 mod placeholders;
 mod program;
 mod runbook;
+mod variables;
 mod workload;
 
+use std::collections::BTreeMap;
 use std::ops::Range;
+use std::path::Path;
 
 use afterimage_history::__private::{Collection, DataModel, ModelName};
 use afterimage_sim::__private::line_of;
@@ -18,8 +22,9 @@ use toml::Spanned;
 pub use self::description::{ClusterFile, Host, ImageUse, MachineCommand};
 pub use self::host_files::search_path;
 pub use self::placeholders::{fill_data_of_image, find as find_placeholder};
-use self::program::{OneOrMore, Placed, RawProgram};
+use self::program::{FileContext, OneOrMore, Placed, RawProgram};
 use self::runbook::{RawAction, RunbookReader};
+pub use self::variables::{VariableSources, VariableValues, replace_addresses, split_words};
 use self::workload::RawWorkload;
 use crate::known::KnownText;
 use crate::model::{AdapterSetup, FaultClass, GuestRole};
@@ -70,6 +75,11 @@ struct RawFile {
     #[serde(default)]
     images: Vec<String>,
     templates: Option<Vec<String>>,
+    #[serde(default)]
+    variables: Vec<String>,
+    env_file: Option<String>,
+    #[serde(default)]
+    addresses: BTreeMap<String, String>,
     node: Spanned<Vec<RawProgram>>,
     helper: Option<Spanned<Vec<RawProgram>>>,
     setup: Option<OneOrMore>,
@@ -105,14 +115,39 @@ impl From<toml::de::Error> for Mistake {
 }
 
 impl ClusterFile {
-    /// The error names the line.
+    /// The references to variables stay as they are. The error names the line.
     pub fn parse(text: &str) -> Result<Self, String> {
-        read(text)
+        Self::parse_with(text, &VariableValues::default())
+    }
+
+    /// The same file with the values of its variables. `dir` is its directory, and `env` has the user's
+    /// variables.
+    pub fn resolved(
+        &self,
+        text: &str,
+        dir: &Path,
+        env: BTreeMap<String, String>,
+    ) -> Result<Self, String> {
+        Self::parse_with(text, &self.variable_sources.read(dir, env)?)
+    }
+
+    fn parse_with(text: &str, variables: &VariableValues) -> Result<Self, String> {
+        read(text, variables)
             .map_err(|Mistake(span, what)| format!("line {}: {what}", line_of(text, span.start)))
     }
 }
 
-fn read(text: &str) -> Result<ClusterFile, Mistake> {
+impl RawFile {
+    fn variable_sources(&self) -> VariableSources {
+        VariableSources {
+            names: self.variables.clone(),
+            env_file: self.env_file.clone(),
+            addresses: self.addresses.clone(),
+        }
+    }
+}
+
+fn read_raw(text: &str) -> Result<RawFile, Mistake> {
     let Header { version } = toml::from_str(text)?;
     if *version.get_ref() != VERSION {
         return mistake(
@@ -123,7 +158,11 @@ fn read(text: &str) -> Result<ClusterFile, Mistake> {
             ),
         );
     }
-    let raw: RawFile = toml::from_str(text)?;
+    Ok(toml::from_str(text)?)
+}
+
+fn read(text: &str, variables: &VariableValues) -> Result<ClusterFile, Mistake> {
+    let raw = read_raw(text)?;
     let model = data_model(&raw)?;
     let nodes = repeated(&raw.node, 1, NODES_MAX, "nodes")?;
     let (clients, adapters) = clients(&raw, model, &nodes)?;
@@ -150,15 +189,20 @@ fn read(text: &str) -> Result<ClusterFile, Mistake> {
     };
     let names = placed[..nodes.len()].iter().map(Placed::host_name);
     let names = names.collect::<Result<Vec<_>, _>>()?.join(",");
+    let context = FileContext {
+        text,
+        nodes: &names,
+        variables,
+    };
     let mut commands = Vec::new();
     for machine in &placed {
         commands.push(MachineCommand {
             is_adapter: adapters.is_some() && machine.role.is_client(),
-            ..machine.command(text, &names)?
+            ..machine.command(context)?
         });
     }
-    let (runbook, runbook_commands) = RunbookReader::read(text, &nodes, &names, &raw.action)?;
-    let mut hosts = hosts::read(text, &placed, &names, adapters.is_some())?;
+    let (runbook, runbook_commands) = RunbookReader::read(context, &nodes, &raw.action)?;
+    let mut hosts = hosts::read(context, &placed, adapters.is_some())?;
     if let Some(operator) = runbook_commands.iter().find(|it| !it.role.is_node()) {
         commands.push(operator.clone());
         hosts.push(Host::plain(operator.role));
@@ -181,6 +225,8 @@ fn read(text: &str) -> Result<ClusterFile, Mistake> {
         unasked_nodes,
         servers: nodes.len() as u32,
         hosts,
+        variable_sources: raw.variable_sources(),
+        variables: variables.clone(),
         images: raw.images.clone(),
         templates: raw.templates.clone(),
         notes: (placed.iter().flat_map(|it| it.program.spans()))

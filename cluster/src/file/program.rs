@@ -12,7 +12,7 @@ use serde::de::{self, Deserializer, MapAccess, SeqAccess, Visitor};
 use toml::Spanned;
 
 use super::placeholders::{self, Placeholders};
-use super::{ImageUse, MachineCommand, Mistake, mistake};
+use super::{ImageUse, MachineCommand, Mistake, VariableValues, mistake, split_words};
 use crate::model::GuestRole;
 
 const DEFAULT_DATA_DIR: &str = "/data";
@@ -38,7 +38,7 @@ pub struct RawProgram {
     pub after: Option<Spanned<Vec<String>>>,
     pub health: Option<Spanned<RawCommand>>,
     pub image: Option<Spanned<String>>,
-    pub entrypoint: Option<Spanned<Vec<Word>>>,
+    pub entrypoint: Option<Spanned<Vec<Element>>>,
     user: Option<Spanned<Word>>,
     workdir: Option<Spanned<String>>,
     #[serde(default)]
@@ -118,7 +118,18 @@ enum Serves {
 )]
 pub enum RawCommand {
     Shell(String),
-    Words(Vec<Word>),
+    Words(Vec<Element>),
+}
+
+/// An element of a command's array.
+#[derive(Deserialize, Clone)]
+#[serde(untagged, deny_unknown_fields, expecting = "this value needs quotes")]
+pub enum Element {
+    Word(Word),
+    /// A line that is split into words once its variables are filled in.
+    Line {
+        split: String,
+    },
 }
 
 /// A fraction is refused, because `3.10` would become `3.1`.
@@ -213,6 +224,15 @@ impl RawProgram {
     }
 }
 
+/// What all commands of a file share.
+#[derive(Clone, Copy)]
+pub struct FileContext<'a> {
+    pub text: &'a str,
+    /// The value of `{nodes}`.
+    pub nodes: &'a str,
+    pub variables: &'a VariableValues,
+}
+
 /// One machine of a table.
 #[derive(Clone, Copy)]
 pub struct Placed<'a> {
@@ -296,15 +316,34 @@ impl Placed<'_> {
         Ok(dirs.iter().map(|dir| values.fill(dir)).collect())
     }
 
-    /// `nodes` is the value of `{nodes}`.
-    pub fn command(&self, text: &str, nodes: &str) -> Result<MachineCommand, Mistake> {
+    fn words(
+        &self,
+        elements: &[Element],
+        fill: impl Fn(&str) -> String,
+    ) -> Result<Vec<String>, Mistake> {
+        let mut words = Vec::new();
+        for element in elements {
+            match element {
+                Element::Word(word) => words.push(fill(&word.text())),
+                Element::Line { split } => {
+                    words.extend(split_words(&fill(split)).ok_or_else(|| {
+                        let why = "a quote of `split`, or of a variable in it, is not closed";
+                        Mistake(self.program.span(), why.to_owned())
+                    })?)
+                }
+            }
+        }
+        Ok(words)
+    }
+
+    pub fn command(&self, context: FileContext) -> Result<MachineCommand, Mistake> {
         let (program, name) = (self.program, self.host_name()?);
         let mut values = Placeholders {
             role: self.role,
             name: &name,
             id: self.id,
             data: placeholders::DATA,
-            nodes,
+            nodes: context.nodes,
             spares_variables: program.image.is_some(),
         };
         let data_dirs = self.data_dirs(values)?;
@@ -312,17 +351,19 @@ impl Placed<'_> {
         if program.image.is_none() || !data_dirs.is_empty() {
             values.data = data_dir;
         }
-        let fill_all =
-            |words: &[Word]| Vec::from_iter(words.iter().map(|it| values.fill(&it.text())));
-        let mut entrypoint = (program.entrypoint.as_ref()).map(|words| fill_all(words.get_ref()));
+        // The variables come last, so that braces in a value stay as they are.
+        let fill = |text: &str| context.variables.fill(&values.fill(text));
+        let entrypoint =
+            (program.entrypoint.as_ref()).map(|words| self.words(words.get_ref(), fill));
+        let mut entrypoint = entrypoint.transpose()?;
         let args = match program.command.as_ref().map(Spanned::get_ref) {
             None => Vec::new(),
             Some(RawCommand::Shell(line)) if line.trim().is_empty() => Vec::new(),
             Some(RawCommand::Shell(line)) => {
                 entrypoint.get_or_insert_default();
-                vec!["/bin/sh".to_owned(), "-c".to_owned(), values.fill(line)]
+                vec!["/bin/sh".to_owned(), "-c".to_owned(), fill(line)]
             }
-            Some(RawCommand::Words(words)) => fill_all(words),
+            Some(RawCommand::Words(words)) => self.words(words, fill)?,
         };
         let is_empty = args.is_empty() && program.command.is_some();
         if is_empty
@@ -336,7 +377,7 @@ impl Placed<'_> {
         }
         let mut env = BTreeMap::new();
         for (name, value) in &program.env {
-            let filled = values.fill(&value.get_ref().text());
+            let filled = fill(&value.get_ref().text());
             if name.is_empty() || name.contains(['=', '\0']) || filled.contains('\0') {
                 return mistake(
                     value,
@@ -355,14 +396,17 @@ impl Placed<'_> {
         let mounts = mounts.map(|(to, from)| (values.fill(to), values.fill(from.get_ref())));
         let image = program.image.as_ref().map(|name| ImageUse {
             name: values.fill(name.get_ref()),
-            user: program.user.as_ref().map(|it| it.get_ref().text()),
-            workdir: program.workdir.as_ref().map(|it| values.fill(it.get_ref())),
+            user: program
+                .user
+                .as_ref()
+                .map(|it| context.variables.fill(&it.get_ref().text())),
+            workdir: program.workdir.as_ref().map(|it| fill(it.get_ref())),
             mounts: mounts.collect(),
             data_dirs: data_dirs.iter().map(PathBuf::from).collect(),
         });
         Ok(MachineCommand {
             role: self.role,
-            line: line_of(text, program.span().start),
+            line: line_of(context.text, program.span().start),
             image,
             entrypoint,
             args,

@@ -8,7 +8,7 @@ use afterimage_sim::__private::external::ActionName;
 use serde::Deserialize;
 use toml::{Spanned, Value};
 
-use super::program::{Placed, RawCommand, RawProgram, Word};
+use super::program::{FileContext, Placed, RawCommand, RawProgram, Word};
 use super::{MachineCommand, Mistake, limit_ms, mistake};
 use crate::model::{ActionStep, ActionTarget, FaultClass, GuestRole, Runbook, RunbookAction};
 
@@ -76,9 +76,8 @@ impl RawAction {
 }
 
 pub struct RunbookReader<'a> {
-    text: &'a str,
+    context: FileContext<'a>,
     nodes: &'a [&'a RawProgram],
-    names: &'a str,
     runbook: Runbook,
     programs: Vec<MachineCommand>,
 }
@@ -86,15 +85,13 @@ pub struct RunbookReader<'a> {
 impl<'a> RunbookReader<'a> {
     /// Returns the runbook, and the commands that its numbers of programs stand for.
     pub fn read(
-        text: &'a str,
+        context: FileContext<'a>,
         nodes: &'a [&'a RawProgram],
-        names: &'a str,
         actions: &[RawAction],
     ) -> Result<(Runbook, Vec<MachineCommand>), Mistake> {
         let mut reader = RunbookReader {
-            text,
+            context,
             nodes,
-            names,
             runbook: Runbook::default(),
             programs: Vec::new(),
         };
@@ -122,7 +119,7 @@ impl<'a> RunbookReader<'a> {
             role: GuestRole::Node(id),
             id,
         };
-        let filled = node.command(self.text, self.names)?;
+        let filled = node.command(self.context)?;
         self.programs.push(MachineCommand { role, ..filled });
         Ok(self.programs.len() - 1)
     }

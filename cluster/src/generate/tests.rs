@@ -20,6 +20,8 @@ fn described(nodes: u8, faults: &[FaultClass]) -> ClusterFile {
         cuts_only_minority: false,
         lag_limit_ms: None,
         episodes: 6,
+        variable_sources: Default::default(),
+        variables: Default::default(),
         machines: (1..=nodes).map(GuestRole::Node).collect(),
         servers: nodes.into(),
         hosts: Vec::new(),

@@ -47,7 +47,8 @@ impl ProgramRun {
                     self.begin_faults_if_ready();
                 }
             }
-            Ok(Heard::Broken(violation)) => {
+            Ok(Heard::Broken(mut violation)) => {
+                violation.detail = self.cluster.variables.mask(&violation.detail);
                 self.trace_program(id, LineKind::Log, "assert", || {
                     format!("{}: {}", violation.rule, violation.detail)
                 });

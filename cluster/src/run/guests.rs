@@ -304,12 +304,28 @@ impl ProgramRun {
         ops
     }
 
+    fn is_for_log(&mut self, id: NodeId, stream: Stream, line: &str) -> bool {
+        match (stream, self.guest(id).role) {
+            (Stream::Stdout, GuestRole::Client(_) | GuestRole::Final) => {
+                self.guest(id).started_us.is_none() || !self.is_for_history(id, line)
+            }
+            (Stream::Stdout, role) => role != GuestRole::Probe,
+            (stream, _) => matches!(stream, Stream::Stderr | Stream::Job(_)),
+        }
+    }
+
     fn handle_guest_event(&mut self, id: NodeId, mut event: Event) {
         // Some runtimes begin their output with a byte order mark.
         if let Event::Line(_, line) = &mut event
             && let Some(rest) = line.strip_prefix('\u{feff}')
         {
             *line = rest.to_owned();
+        }
+        // A mask could break a line that is parsed, so those are masked where they are quoted.
+        if let Event::Line(stream, line) = &mut event
+            && self.is_for_log(id, *stream, line)
+        {
+            *line = self.cluster.variables.mask(line);
         }
         // The last line of a killed client may be incomplete, so it goes to the log.
         let is_running = self.guest(id).started_us.is_some();
@@ -393,7 +409,7 @@ impl ProgramRun {
                 role,
                 kind,
                 verb,
-                text: text(),
+                text: self.cluster.variables.mask(&text()),
             };
             let events_before = self.world.recorder.add_external_line(&line.to_string());
             self.trace.push(events_before, line);

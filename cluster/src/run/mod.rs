@@ -527,6 +527,7 @@ impl ProgramRun {
     /// Ends the run without a verdict, and quotes the logs of these machines. If no fault can be the
     /// reason, other seeds would end in the same way.
     fn give_up(&mut self, why: String, machines: &[NodeId]) {
+        let why = self.cluster.variables.mask(&why);
         let (log, is_setup) = (self.quote(machines), self.world.schedule.begun == 0);
         self.world
             .refusal
@@ -540,6 +541,7 @@ impl ProgramRun {
 
     /// Like [`World::give_up`], for a mistake that no fault excuses.
     fn refuse_setup(&mut self, why: String, machines: &[NodeId]) {
+        let why = self.cluster.variables.mask(&why);
         let log = self.quote(machines);
         self.world
             .refusal

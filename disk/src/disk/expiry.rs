@@ -80,7 +80,11 @@ pub(super) enum Replacement {
 impl Replacement {
     /// See `ext4_alloc_da_blocks`, `xfs_file_release`, `btrfs_release_file` and `btrfs_rename`. The first
     /// two do nothing unless a write waits for a block.
-    fn is_written_early(self, profile: &Profile, has_delayed_blocks: impl FnOnce() -> bool) -> bool {
+    fn is_written_early(
+        self,
+        profile: &Profile,
+        has_delayed_blocks: impl FnOnce() -> bool,
+    ) -> bool {
         match profile.log {
             MetadataLog::None => false,
             MetadataLog::File => self != Self::Rename { is_old_empty: true },

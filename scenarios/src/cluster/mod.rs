@@ -3,6 +3,7 @@
 pub mod stored;
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -32,6 +33,13 @@ fn text_of(path: &Path) -> Result<String, Error> {
     Ok(files::read_text(path)?
         .trim_start_matches('\u{feff}')
         .replace("\r\n", "\n"))
+}
+
+pub fn user_variables() -> BTreeMap<String, String> {
+    let as_text = |(name, value): (OsString, OsString)| {
+        Some((name.into_string().ok()?, value.into_string().ok()?))
+    };
+    std::env::vars_os().filter_map(as_text).collect()
 }
 
 pub fn load(path: &Path, consent: Consent) -> Result<Arc<Cluster>, Error> {
@@ -68,6 +76,7 @@ fn build(
     if consent == Consent::Earlier {
         trust::require_own_cluster(&dir, &text, parsed.command_lines().into_iter())?;
     }
+    let parsed = parsed.resolved(&text, &dir, user_variables())?;
     let note = |line: &str| out::note(&safe_line(line));
     let cluster = Cluster::new(
         &name,

@@ -38,6 +38,8 @@ secrets: { key: { file: key.txt } }
 
 const EXPECTED: &str = r##"
 version = 1
+variables = ["FROM_SHELL", "db.env:A"]
+env_file = ".env"
 [[node]]
 hostname = "db0"
 aliases = ["leader", "primary", "shop-primary"]
@@ -46,7 +48,7 @@ command = ["serve", "--peer", "10.0.0.2:1,10.5.0.30", "--tag", "$HOME x", "#1"]
 health = ["ping", "db"]
 data = ["/var/lib/db", "/var/lib/wal"]
 mounts = { "/etc/db.conf" = "db.conf", "/run/secrets/key" = "key.txt" }
-env = { A = "file", B = "override", FROM_SHELL = "shell" }
+env = { A = "{$db.env:A}", B = "override", FROM_SHELL = "{$FROM_SHELL}" }
 [[node]]
 count = 2
 hostname = "replica-{id}"
@@ -105,7 +107,8 @@ fn each_key_is_converted_or_listed_as_left_out() {
         "the times of `healthcheck`",
         "the volume at /docker.sock",
         "the wait for the mere start of primary (schema)",
-        "the values of your environment: FROM_SHELL",
+        "written with their values: TAG",
+        "each run reads their values: FROM_SHELL, db.env:A",
     ] {
         assert!(
             printed.contains(remark) && written.contains(remark),
@@ -235,6 +238,10 @@ fn a_bad_file_is_refused_with_its_cause_and_nothing_is_written() {
             "services: { a: { image: x, environment: !reset [] } }",
             "reset",
         ),
+        (
+            "services: { a: { image: x, environment: [$PATH] } }",
+            "a variable in the name {$PATH}",
+        ),
         (&bomb, "compose.yaml: "),
     ] {
         shell.put("compose.yaml", text);
@@ -255,4 +262,96 @@ fn a_compose_file_alone_gets_a_verdict() {
         1,
         &["n1 does not start again", "n1 is db"],
     );
+}
+
+/// The node compares what it gets with `/expected`, prints it, and does not start again after a kill.
+const WITH_SECRETS: &str = r#"
+services:
+  db:
+    image: base
+    entrypoint: [sh, /start, "${IN_ENTRYPOINT}"]
+    command: --password '$PASSWORD' ${FLAGS:-none}
+    env_file: db.env
+    environment: { URL: "x://${URL}/", TOKEN: , PEER: "${PEER}" }
+    healthcheck: { test: "test $IN_HEALTH = $$(cat /health)" }
+    networks: { net: { ipv4_address: 10.5.0.2 } }
+    volumes: ["./start:/start", "./expected:/expected", "./health:/health"]
+"#;
+const SECRETS: &str = "TOKEN=secret-1 INNER=secret-2";
+
+fn with_secrets() -> Result<Shell, String> {
+    let shell = with_base_image()?;
+    shell.put("compose.yaml", WITH_SECRETS);
+    shell.put(
+        ".env",
+        "PASSWORD='secret-3 {name}'\nFLAGS=-a \"secret-4 b\"\nURL=me:$INNER\nPEER=10.5.0.2:80\n\
+         IN_ENTRYPOINT=secret-5\nIN_HEALTH=secret-6\nSHARED=secret-7",
+    );
+    shell.put("db.env", "KEY='secret-8\nsecret-9'\nCOPY=$SHARED");
+    shell.put("health", "secret-6");
+    shell.put(
+        "expected",
+        "secret-5|--password|secret-3 {name}|-a|secret-4 b|x://me:secret-2/|secret-1|10.0.0.1:80|\
+         secret-8\nsecret-9|secret-7|",
+    );
+    shell.put(
+        "start",
+        r#"printf '%s|' "$@" "$URL" "$TOKEN" "$PEER" "$KEY" "$COPY" | cmp - /expected || exit 2
+        mkdir /data/lock && exec sleep 9999
+        echo "got $TOKEN $URL $1 $3 $KEY $COPY"; exit 1"#,
+    );
+    shell.sh(
+        &format!("{SECRETS} afterimage compose --images images >compose.log"),
+        0,
+    );
+    shell.sh(
+        r#"sed -i 's/^version = 1/&\nfaults = ["kill"]/' cluster.toml"#,
+        0,
+    );
+    Ok(shell)
+}
+
+#[test]
+fn a_program_gets_the_values_of_variables_and_no_output_has_them() {
+    let shell = require!(with_secrets());
+    let run = |line: &str, status| shell.sh(&format!("{SECRETS} afterimage {line}"), status);
+    let campaign =
+        "cluster cluster.toml --seeds 1 --no-shrink --out seeds --json a.json --junit a.xml";
+    let mut output = run(campaign, 1);
+    assert!(output.contains("got {$TOKEN} x://{$URL}/"), "{output}");
+    output += &run(
+        "replay seeds/*.toml --trace --html a.html --events a.jsonl",
+        1,
+    );
+    shell.sh("rm -r state", 0);
+    let refusal = run("replay seeds/*.toml", 2);
+    assert!(refusal.contains("TOKEN={$TOKEN}"), "{refusal}");
+    output += &refusal;
+    output += &shell.sh("cat seeds/* a.* cluster.toml compose.log", 0);
+    assert!(!output.contains("secret-"), "{output}");
+}
+
+#[test]
+fn a_variable_that_has_no_value_any_more_is_named() {
+    let shell = require!(with_secrets());
+    let campaign = "cluster cluster.toml --seeds 1 --no-shrink --out seeds";
+    let missing = "set INNER in your environment or in .env, TOKEN in your environment or in .env";
+    shell.refuses(campaign, missing);
+    shell.sh(&format!("{SECRETS} afterimage {campaign}"), 1);
+    shell.prints("replay seeds/*.toml", 2, &[missing]);
+
+    // A CI has its secrets in the environment, and no `.env`.
+    shell.sh("mv .env old.env; mv db.env old-db.env", 0);
+    let replay = format!(
+        "{SECRETS} PASSWORD='secret-3 {{name}}' FLAGS='-a \"secret-4 b\"' URL=me:secret-2 PEER=10.5.0.2:80 \
+         IN_ENTRYPOINT=secret-5 IN_HEALTH=secret-6 SHARED=secret-7 afterimage replay seeds/*.toml"
+    );
+    let text = shell.sh(&replay, 2);
+    assert!(text.contains("set COPY in db.env, KEY in db.env"), "{text}");
+    shell.sh("mv old-db.env db.env", 0);
+    assert!(shell.sh(&replay, 1).contains("does not start again"));
+
+    shell.put(".env", "A=1\nB=${secret-0");
+    let text = shell.prints(campaign, 2, &[".env: line 2"]);
+    assert!(!text.contains("secret-"), "{text}");
 }

@@ -119,7 +119,8 @@ fn ext4_and_xfs_write_early_only_if_a_block_is_not_allocated_yet() {
         (Profile::XFS, false, 32, 67),
     ] {
         for prepare in ["allocate", "write"] {
-            let has_data = |len, age_s| left(profile, prepare, is_renamed, len, age_s).contains('B');
+            let has_data =
+                |len, age_s| left(profile, prepare, is_renamed, len, age_s).contains('B');
             let case = format!("{profile}, {prepare}, {is_renamed}");
             assert!(!has_data(4096, late_s - 1), "{case}");
             assert!(has_data(4096, late_s), "{case}");

@@ -1,20 +1,67 @@
-//! Compose's interpolation of variables, and its files of variables.
+//! Compose's interpolation of variables, and its files of variables. `compose` reads those files, and so
+//! does each run of a cluster file that refers to them.
+
+#![allow(clippy::disallowed_methods)] // The user's files of variables are real.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::path::Path;
+
+use afterimage_sim::__private::line_of;
 
 const NESTING_MAX: usize = 32;
 const VALUE_BYTES_MAX: usize = 1 << 20;
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// A variable of a file.
+#[derive(Clone, Default)]
+pub struct Definition {
+    pub value: String,
+    /// The variables from outside of that file of which the value is made.
+    pub needs: BTreeSet<String>,
+}
+
+pub type Definitions = BTreeMap<String, Definition>;
 
 #[derive(Default)]
 pub struct Variables {
     /// The user's variables, which go first.
     pub own: BTreeMap<String, String>,
     /// Those of the project's `.env`.
-    pub defaults: BTreeMap<String, String>,
-    /// The names of the user's variables that were used.
-    pub used: BTreeSet<String>,
+    pub defaults: Definitions,
+    /// The names that were replaced with their values, except within files of variables.
+    pub copied: BTreeSet<String>,
     /// The names that were used without a value or a default.
     pub unset: BTreeSet<String>,
+    /// The earlier variables of the file that is being read.
+    earlier: Definitions,
+    /// What the value that is being read needs so far.
+    needs: BTreeSet<String>,
+}
+
+/// What takes the place of a variable that is set.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Form {
+    Value,
+    Reference,
+}
+
+/// How a cluster file refers to one of its `variables`.
+pub fn reference(name: &str) -> String {
+    format!("{{${name}}}")
+}
+
+pub fn read_text(path: &Path) -> Result<String, String> {
+    let unreadable = |error| format!("cannot read {}: {error}", path.display());
+    let status = path.metadata().map_err(unreadable)?;
+    if !status.is_file() || status.len() > FILE_BYTES_MAX {
+        return Err(format!(
+            "{} must be a regular file of at most 1 MiB",
+            path.display()
+        ));
+    }
+    let text = std::fs::read_to_string(path).map_err(unreadable)?;
+    Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n"))
 }
 
 fn split_name(text: &str) -> (&str, &str) {
@@ -42,18 +89,32 @@ fn split_at_closing_brace(text: &str) -> Option<(&str, &str)> {
 }
 
 impl Variables {
-    pub fn get(&mut self, name: &str) -> Option<String> {
-        if self.own.contains_key(name) {
-            self.used.insert(name.to_owned());
+    pub fn new(own: BTreeMap<String, String>) -> Self {
+        Variables {
+            own,
+            ..Variables::default()
         }
-        self.own.get(name).or(self.defaults.get(name)).cloned()
     }
 
-    pub fn interpolate(&mut self, text: &str) -> Result<String, String> {
-        self.expand(text, 0)
+    pub fn get(&mut self, name: &str) -> Option<String> {
+        if let Some(value) = self.own.get(name) {
+            self.needs.insert(name.to_owned());
+            return Some(value.clone());
+        }
+        let found = self.earlier.get(name).or(self.defaults.get(name))?;
+        self.needs.extend(found.needs.iter().cloned());
+        if !self.earlier.contains_key(name) {
+            self.needs.insert(name.to_owned());
+        }
+        Some(found.value.clone())
     }
 
-    fn expand(&mut self, mut text: &str, depth: usize) -> Result<String, String> {
+    /// The present values choose between a variable and its default, also for a reference.
+    pub fn interpolate(&mut self, text: &str, form: Form) -> Result<String, String> {
+        self.expand(text, form, 0)
+    }
+
+    fn expand(&mut self, mut text: &str, form: Form, depth: usize) -> Result<String, String> {
         let mut done = String::new();
         while let Some((before, after)) = text.split_once('$') {
             if depth > NESTING_MAX || done.len() > VALUE_BYTES_MAX {
@@ -70,14 +131,14 @@ impl Variables {
                 done.push('$');
                 text = after.strip_prefix('$').unwrap_or(after);
             } else {
-                done += &self.evaluate(expression, depth)?;
+                done += &self.evaluate(expression, form, depth)?;
             }
         }
         Ok(done + text)
     }
 
     /// `NAME`, or that and then `-`, `?` or `+` with a text. After `:`, an empty value counts as none.
-    fn evaluate(&mut self, expression: &str, depth: usize) -> Result<String, String> {
+    fn evaluate(&mut self, expression: &str, form: Form, depth: usize) -> Result<String, String> {
         let (name, rest) = split_name(expression);
         let value = self
             .get(name)
@@ -85,8 +146,14 @@ impl Variables {
         let mut operation = rest.strip_prefix(':').unwrap_or(rest).chars();
         match (operation.next(), value) {
             _ if name.is_empty() => Err(format!("`${{{expression}}}` names no variable")),
-            (None | Some('-' | '?'), Some(value)) => Ok(value),
-            (Some('-'), None) | (Some('+'), Some(_)) => self.expand(operation.as_str(), depth + 1),
+            (None | Some('-' | '?'), Some(_)) if form == Form::Reference => Ok(reference(name)),
+            (None | Some('-' | '?'), Some(value)) => {
+                self.copied.insert(name.to_owned());
+                Ok(value)
+            }
+            (Some('-'), None) | (Some('+'), Some(_)) => {
+                self.expand(operation.as_str(), form, depth + 1)
+            }
             (Some('?'), None) => Err(format!(
                 "the variable {name} must be set: {}",
                 operation.as_str()
@@ -101,29 +168,34 @@ impl Variables {
     }
 
     /// Reads a file such as `.env`. A value may use the earlier ones.
-    pub fn read_file(&mut self, mut text: &str) -> Result<BTreeMap<String, String>, String> {
-        let (mut all, outer) = (BTreeMap::new(), self.defaults.clone());
+    pub fn read_file(&mut self, whole: &str) -> Result<Definitions, String> {
+        let (mut text, copied) = (whole, self.copied.clone());
         while let Some(line) = text.trim_start().lines().next() {
             text = text.trim_start();
+            self.needs.clear();
             let pair = line
                 .split_once(['=', ':'])
                 .filter(|_| !line.starts_with('#'));
-            let Some((name, _)) = pair else {
-                all.extend(
-                    self.get(line.trim())
-                        .map(|value| (line.trim().to_owned(), value)),
-                );
+            let (name, value) = if let Some((name, _)) = pair {
+                // The message quotes nothing, because the value may be a secret.
+                let (value, rest) = self.read_value(&text[name.len() + 1..]).map_err(|_| {
+                    let number = line_of(whole, whole.len() - text.len());
+                    format!("line {number}: the value has an open quote, or a `$` that can't be interpolated")
+                })?;
+                text = rest;
+                (name.strip_prefix("export ").unwrap_or(name), Some(value))
+            } else {
                 text = &text[line.len()..];
-                continue;
+                (line, self.get(line.trim()))
             };
-            let value;
-            (value, text) = self.read_value(&text[name.len() + 1..])?;
-            let name = name.strip_prefix("export ").unwrap_or(name).trim();
-            self.defaults.insert(name.to_owned(), value.clone());
-            all.insert(name.to_owned(), value);
+            if let Some(value) = value {
+                let needs = mem::take(&mut self.needs);
+                self.earlier
+                    .insert(name.trim().to_owned(), Definition { value, needs });
+            }
         }
-        self.defaults = outer;
-        Ok(all)
+        self.copied = copied;
+        Ok(mem::take(&mut self.earlier))
     }
 
     /// Returns the value at the start of the text, and the text after it. Quotes may span lines.
@@ -132,7 +204,7 @@ impl Variables {
         let Some(quote @ ('"' | '\'')) = chars.next() else {
             let (line, rest) = text.split_once('\n').unwrap_or((text, ""));
             let value = line.split(" #").next().unwrap_or(line);
-            return Ok((self.interpolate(value.trim())?, rest));
+            return Ok((self.interpolate(value.trim(), Form::Value)?, rest));
         };
         let mut value = String::new();
         loop {
@@ -149,7 +221,7 @@ impl Variables {
             }
         }
         let value = if quote == '"' {
-            self.interpolate(&value)?
+            self.interpolate(&value, Form::Value)?
         } else {
             value
         };
@@ -164,10 +236,7 @@ mod tests {
     fn variables() -> Variables {
         let own =
             [("SET", "x"), ("EMPTY", "")].map(|(name, value)| (name.to_owned(), value.to_owned()));
-        Variables {
-            own: own.into(),
-            ..Variables::default()
-        }
+        Variables::new(own.into())
     }
 
     #[test]
@@ -179,7 +248,11 @@ mod tests {
             ("${EMPTY:+a} ${EMPTY+b} ${NO+c} ${SET:+d}", " b  d"),
             ("${NO:-${ALSO:-{$SET}}} ${EMPTY?why}", "{x} "),
         ] {
-            assert_eq!(variables().interpolate(text).unwrap(), expected, "{text}");
+            assert_eq!(
+                variables().interpolate(text, Form::Value).unwrap(),
+                expected,
+                "{text}"
+            );
         }
         let deep = "${NO:-".repeat(99) + &"}".repeat(99);
         for bad in [
@@ -190,7 +263,7 @@ mod tests {
             "${SET/a/b}",
             &deep,
         ] {
-            assert!(variables().interpolate(bad).is_err(), "{bad}");
+            assert!(variables().interpolate(bad, Form::Value).is_err(), "{bad}");
         }
     }
 
@@ -198,7 +271,10 @@ mod tests {
     fn a_file_has_comments_quotes_and_earlier_values() {
         let text = "# a=b\r\nexport A = 1 # one\r\n\nB='$A\\n' # b\nC=\"$A\\n\\$A\nz\"\nD=a#b\nSET\nNO\nE=\nF: f";
         let read = variables().read_file(text).unwrap();
-        let read = Vec::from_iter(read.iter().map(|(name, value)| format!("{name}={value}")));
+        let read = Vec::from_iter(
+            read.iter()
+                .map(|(name, read)| format!("{name}={}", read.value)),
+        );
         assert_eq!(
             read,
             [

@@ -1,0 +1,150 @@
+//! The `variables` of a cluster file, whose values each command reads anew.
+//!
+//! Any value may be a secret, and the file's text goes into seed files. So the file has only references
+//! such as `{$NAME}`, and the values are masked in what the programs print.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::Path;
+
+use super::interpolation::{Definitions, Variables, read_text, reference};
+
+/// A shorter value, such as `1` or `true`, would match unrelated text.
+const MASKED_CHARS_MIN: usize = 6;
+
+/// Where the values come from.
+#[derive(Debug, Clone, Default)]
+pub struct VariableSources {
+    /// Each is `NAME`, or `FILE:NAME` for a variable of that file.
+    pub names: Vec<String>,
+    /// Has the values of the plain names that the environment lacks. It need not exist.
+    pub env_file: Option<String>,
+    /// The addresses that are replaced in the values.
+    pub addresses: BTreeMap<String, String>,
+}
+
+/// The value of each reference.
+#[derive(Clone, Default)]
+pub struct VariableValues {
+    by_reference: Vec<(String, String)>,
+    /// Each line of a value with its reference, the longest first.
+    masks: Vec<(String, String)>,
+}
+
+impl fmt::Debug for VariableValues {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("VariableValues").finish_non_exhaustive()
+    }
+}
+
+impl VariableSources {
+    pub(super) fn files(&self) -> impl Iterator<Item = &str> {
+        let named = self.names.iter().filter_map(|name| name.rsplit_once(':'));
+        named.map(|(file, _)| file).chain(self.env_file.as_deref())
+    }
+
+    /// `dir` is the directory of the cluster file, and `env` has the user's variables.
+    pub fn read(
+        &self,
+        dir: &Path,
+        env: BTreeMap<String, String>,
+    ) -> Result<VariableValues, String> {
+        let mut variables = Variables::new(env);
+        let read_file = |variables: &mut Variables, file: &str| {
+            if !dir.join(file).exists() {
+                return Ok(Definitions::new());
+            }
+            let read = variables.read_file(&read_text(&dir.join(file))?);
+            read.map_err(|why| format!("{file}: {why}"))
+        };
+        if let Some(file) = &self.env_file {
+            variables.defaults = read_file(&mut variables, file)?;
+        }
+        let (mut files, mut missing) = (BTreeMap::new(), Vec::new());
+        let mut values = VariableValues::default();
+        for declared in &self.names {
+            let (value, place) = match declared.rsplit_once(':') {
+                Some((file, name)) => {
+                    if !files.contains_key(file) {
+                        files.insert(file, read_file(&mut variables, file)?);
+                    }
+                    let value = files[file].get(name).map(|found| found.value.clone());
+                    (value, format!("{name} in {file}"))
+                }
+                None => {
+                    let or_file = self.env_file.as_ref().map(|file| format!(" or in {file}"));
+                    let place = format!(
+                        "{declared} in your environment{}",
+                        or_file.unwrap_or_default()
+                    );
+                    (variables.get(declared), place)
+                }
+            };
+            match value {
+                Some(value) => values.add(declared, replace_addresses(&value, &self.addresses)),
+                None => missing.push(place),
+            }
+        }
+        if !missing.is_empty() {
+            return Err(format!(
+                "it has only the names of its `variables`, and some have no value here; set {}",
+                missing.join(", ")
+            ));
+        }
+        values.masks.sort_by_key(|(line, _)| Reverse(line.len()));
+        Ok(values)
+    }
+}
+
+impl VariableValues {
+    fn add(&mut self, name: &str, value: String) {
+        let lines = value.lines().map(str::trim);
+        let masked = lines.filter(|line| line.chars().count() >= MASKED_CHARS_MIN);
+        self.masks
+            .extend(masked.map(|line| (line.to_owned(), reference(name))));
+        self.by_reference.push((reference(name), value));
+    }
+
+    pub(super) fn fill(&self, text: &str) -> String {
+        replace_all(text, &self.by_reference)
+    }
+
+    /// Puts the references in place of the values, in a text that a report may show.
+    pub fn mask(&self, text: &str) -> String {
+        replace_all(text, &self.masks)
+    }
+}
+
+/// The first pair that matches at a place counts. What has been put in is not searched again.
+fn replace_all(mut text: &str, pairs: &[(String, String)]) -> String {
+    if !pairs.iter().any(|(old, _)| text.contains(old)) {
+        return text.to_owned();
+    }
+    let mut done = String::new();
+    while let Some(next) = text.chars().next() {
+        let kept = &text[..next.len_utf8()];
+        let pair = pairs.iter().find(|(old, _)| text.starts_with(old));
+        let (old, new) = pair.map_or((kept, kept), |(old, new)| (old.as_str(), new.as_str()));
+        done += new;
+        text = &text[old.len()..];
+    }
+    done
+}
+
+/// Replaces whole addresses, so that `10.5.0.3` does not match in `10.5.0.30`.
+pub fn replace_addresses(text: &str, new: &BTreeMap<String, String>) -> String {
+    let is_border = |c: char| !c.is_ascii_digit() && c != '.';
+    let replaced = text.split_inclusive(is_border).map(|part| {
+        let word = part.trim_end_matches(is_border);
+        let rest = &part[word.len()..];
+        format!("{}{rest}", new.get(word).map_or(word, String::as_str))
+    });
+    replaced.collect()
+}
+
+/// Compose splits a line as a shell would, but runs none. A `#` begins no comment. `None` if a quote is open.
+pub fn split_words(line: &str) -> Option<Vec<String>> {
+    let words = shlex::split(&line.replace('#', "\0"))?;
+    Some(words.iter().map(|word| word.replace('\0', "#")).collect())
+}
