@@ -114,6 +114,8 @@ pub enum Stream {
     Assertions,
     /// Both standard streams of the job with this number.
     Job(u64),
+    /// What a real `.jsonl` beside [`ASSERTIONS_PATH`] has. Its lines may come after the program's end.
+    AssertionFile,
 }
 
 /// Each `open` of this file, or of another `.jsonl` beside it, begins a stream of its own, so that the

@@ -23,7 +23,7 @@ use crate::objects::{ObjectId, Progress, Table};
 use crate::sandbox::Sandbox;
 use crate::tracee::{Registers, Tracee};
 use crate::vdso::SharedClock;
-use calls::{Aio, FutexKey, SyncedWrite};
+use calls::{AfterCall, Aio, FutexKey, SyncedWrite};
 pub use cores::Cores;
 use preemption::Preemption;
 use stalls::Stall;
@@ -160,6 +160,7 @@ pub struct System {
     /// Decides the order of the entries of directories.
     listing_salt: u64,
     preemption: Option<Preemption>,
+    after_call: Option<AfterCall>,
     clock: SharedClock,
     sandbox: Sandbox,
 }

@@ -6,17 +6,17 @@ use std::path::{Path, PathBuf};
 
 use afterimage_disk::disk::SimFs;
 use afterimage_disk::recording::Frame;
-use afterimage_disk::rng::SimRng;
+use afterimage_disk::rng::{SimRng, hash};
 
 use crate::boot::Boot;
 use crate::call_sites::CallSites;
 use crate::data_dir::FileAttributes;
 use crate::harshness::Harshness;
-use crate::interface::{Conditions, Core, Event, GuestError, Program, Setup};
+use crate::interface::{Conditions, Core, Event, GuestError, Program, Setup, Stream};
 use crate::kernel::{Cores, Kernel, System, Turns};
 use crate::memory::SECOND_NS;
 use crate::objects::{Objects, Packet};
-use crate::sandbox::Changes;
+use crate::sandbox::{AssertionFiles, Changes, WriteBack};
 
 /// The time at which a simulation begins. It leaves room for each machine's earlier boot.
 pub const START_NS: u64 = 1_000_000 * SECOND_NS;
@@ -35,6 +35,7 @@ pub struct Hardware {
     pub objects: Objects,
     pub attributes: FileAttributes,
     pub changes: Changes,
+    pub assertion_files: AssertionFiles,
     pub events: Vec<Event>,
     pub refused: BTreeSet<String>,
     pub digest: u64,
@@ -69,6 +70,7 @@ impl Machine {
             rng,
             attributes: FileAttributes::default(),
             changes: Changes::default(),
+            assertion_files: AssertionFiles::default(),
             events: Vec::new(),
             refused: BTreeSet::new(),
             digest: 0,
@@ -92,8 +94,7 @@ impl Machine {
         self.hardware.now_ns
     }
 
-    /// Starts the program on the files of `disk`. It has an empty `/tmp`, or else all that it has
-    /// written into the same container.
+    /// Starts the program on the files of `disk`. Its other files are as the latest stop has left them.
     pub fn start(
         &mut self,
         now_us: u64,
@@ -138,9 +139,33 @@ impl Machine {
         &self.hardware.changes.dirs
     }
 
-    /// The next start gets a new container.
+    /// The next start gets a new container, or an empty `/tmp`.
     pub fn discard_container(&mut self) {
         self.hardware.changes.discard();
+    }
+
+    /// A round of the kernel's flusher, for the files of containers. The rounds are 5 s apart.
+    pub fn age_containers(&mut self) -> Result<(), GuestError> {
+        self.hardware.changes.write_back(WriteBack::Aged)
+    }
+
+    pub fn sync_containers(&mut self) -> Result<(), GuestError> {
+        self.hardware.changes.write_back(WriteBack::All)
+    }
+
+    /// The lines of assertions that a stop has left, for a machine that will not run again.
+    pub fn take_last_assertions(&mut self) -> Vec<(Stream, String)> {
+        let of_assertions = |event| match event {
+            Event::Line(stream @ (Stream::Assertions | Stream::AssertionFile), line) => {
+                Some((stream, line))
+            }
+            _ => None,
+        };
+        self.hardware
+            .events
+            .drain(..)
+            .filter_map(of_assertions)
+            .collect()
     }
 
     /// Moves the waits for a date. The jump counts as having come right after the machine last ran.
@@ -266,8 +291,9 @@ impl Machine {
         stopped
     }
 
-    /// Like `kill`, but no peer is told, and no packet is answered until the next start.
-    pub fn cut_power(&mut self, now_us: u64) -> Result<(), GuestError> {
+    /// Like `kill`, but no peer is told, and no packet is answered until the next start. Returns the
+    /// paths of containers, outside the disk, that have lost a change.
+    pub fn cut_power(&mut self, now_us: u64) -> Result<BTreeSet<PathBuf>, GuestError> {
         let stopped = self.kill(now_us);
         let hardware = &mut self.hardware;
         hardware
@@ -279,7 +305,12 @@ impl Machine {
             hardware.harshness,
         );
         self.has_power = false;
-        stopped
+        stopped?;
+        // The journal may have been committed just now, which leaves new files without their content.
+        if hash(&[hardware.setup.seed, now_us]).is_multiple_of(2) {
+            hardware.changes.write_back(WriteBack::None)?;
+        }
+        Ok(hardware.changes.cut_power())
     }
 
     /// Holds one thread of any process for `for_us`, while the others go on. `choice` selects it

@@ -1,11 +1,14 @@
 //! The namespaces in which a machine's programs run. They have no network interface, and can write
 //! only to filesystems in memory. The kernel removes it all when the tracer ends.
 
+mod assertion_files;
 mod changes;
 mod child;
 mod proc_dir;
 mod root;
 mod system_files;
+mod tree;
+mod writable_layer;
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -23,10 +26,12 @@ use rustix::io::Errno;
 use crate::interface::{Container, GuestError, Layer, Program, Setup};
 use crate::tracee::{Stop, Tracee};
 use crate::tracer_thread::TracerThread;
+pub use assertion_files::{AssertionFiles, is_for_assertions};
 pub use changes::Changes;
 use child::Step;
 pub use proc_dir::numbers_in;
 pub use system_files::CGROUP_DIR;
+pub use writable_layer::{WritableLayer, WriteAccess, WriteBack};
 
 /// The user and group of all programs and files, whoever runs the simulation. Some servers refuse root.
 pub const NOBODY: u32 = 65534;
@@ -164,7 +169,11 @@ impl Sandbox {
 
     /// Looks a directory up as a program would.
     pub fn open_dir(&self, path: &Path) -> rustix::io::Result<OwnedFd> {
-        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        self.open_path(path, OFlags::DIRECTORY)
+    }
+
+    fn open_path(&self, path: &Path, flags: OFlags) -> rustix::io::Result<OwnedFd> {
+        let flags = flags | OFlags::PATH | OFlags::CLOEXEC;
         loop {
             match openat2(
                 &self.root,

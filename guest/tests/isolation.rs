@@ -48,7 +48,7 @@ fn files_of_the_host_can_be_read_and_not_changed() {
 }
 
 #[test]
-fn each_start_has_an_empty_tmp_and_the_names_of_the_network() {
+fn each_boot_has_an_empty_tmp_and_the_names_of_the_network() {
     require!(machines());
     let _of_the_host = tempfile::tempdir_in("/tmp").unwrap();
     let script =
@@ -56,7 +56,45 @@ fn each_start_has_an_empty_tmp_and_the_names_of_the_network() {
     let mut node = Node::new(2, 1);
     for _ in 0..2 {
         assert_eq!(node.output(&script), ["n2", "10.0.0.3 n3", "2"]);
+        node.machine.cut_power(node.now_us).unwrap();
     }
+}
+
+#[test]
+fn only_a_power_cut_empties_tmp_and_shm() {
+    require!(machines());
+    let of_the_host = tempfile::tempdir_in("/tmp").unwrap();
+    std::fs::write(of_the_host.path().join("file"), "host").unwrap();
+    let mut node = Node::with(Setup {
+        data_dir: "/tmp/own/data".into(),
+        visible: vec![of_the_host.path().to_owned()],
+        ..setup(1, 1)
+    });
+    let create = "for dir in /tmp/own /dev/shm; do
+          mkdir $dir/a; echo 7 >$dir/a/lock; ln -s a/lock $dir/link; chmod 0 $dir/a/lock $dir/a
+        done; touch /tmp/own/data/file";
+    node.output(&shell(create));
+    let read = "for dir in /tmp/own /dev/shm; do
+          chmod 700 $dir/a; stat -c %a $dir/a/lock; chmod 600 $dir/a/lock; cat $dir/link; chmod 0 $dir/a/lock
+        done";
+    for _ in 0..2 {
+        assert_eq!(node.output(&shell(read)), ["0", "7", "0", "7"]);
+    }
+    node.machine.cut_power(node.now_us).unwrap();
+    let list = format!(
+        "find /tmp/own /dev/shm; cat {}/file",
+        of_the_host.path().display()
+    );
+    assert_eq!(
+        node.output(&shell(&list)),
+        [
+            "/tmp/own",
+            "/tmp/own/data",
+            "/tmp/own/data/file",
+            "/dev/shm",
+            "host"
+        ]
+    );
 }
 
 #[test]

@@ -52,7 +52,9 @@ pub(super) fn blame(
         return Vec::new();
     }
     let mut cuts = Vec::from_iter(trace.power_cuts());
-    cuts.retain(|(at, cut)| cut.lost > 0 && trace.moment(*at) < trace.moment(story.end));
+    cuts.retain(|(at, cut)| {
+        trace.has_lost_writes(*at, cut) && trace.moment(*at) < trace.moment(story.end)
+    });
     let is_torn = cuts.iter().any(|(_, cut)| cut.kept > 0)
         && runner.run(&plan.with_nothing_kept()).verdict == Verdict::Pass;
     let lacks_sync = |(call, _): &(&UnsyncedCall, _)| {

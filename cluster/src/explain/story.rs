@@ -94,7 +94,7 @@ pub(super) fn tell(
                 let text = format!(
                     "The power of n{} is cut. {}{}{}",
                     trace.events[at].record.node?,
-                    losses(cut),
+                    trace.losses_at(at, cut),
                     tear(cut).unwrap_or_default(),
                     trace.age_of_loss(at, plan).unwrap_or_default()
                 );
@@ -155,6 +155,27 @@ fn tear(cut: &[FateRow]) -> Option<String> {
 }
 
 impl WholeTrace<'_> {
+    /// The paths outside the volumes that the power cut at this index has changed.
+    fn lost_outside(&self, at: usize) -> Option<&String> {
+        let cut = &self.events[at].record;
+        self.programs.lost_outside.get(&(cut.node?, cut.time_us))
+    }
+
+    pub fn has_lost_writes(&self, at: usize, cut: &CrashReport) -> bool {
+        cut.lost > 0 || self.lost_outside(at).is_some()
+    }
+
+    fn losses_at(&self, at: usize, cut: &[FateRow]) -> String {
+        let Some(paths) = self.lost_outside(at) else {
+            return losses(cut);
+        };
+        let on_disk = Fate::lost(cut).next().map(|_| losses(cut) + " ");
+        format!(
+            "{}Lost outside its volumes: unsynced changes of {paths}.",
+            on_disk.unwrap_or_default()
+        )
+    }
+
     /// Says how old the oldest change was that the power cut at this index has lost.
     fn age_of_loss(&self, at: usize, plan: &Plan) -> Option<String> {
         let cut = &self.events[at].record;
@@ -242,7 +263,7 @@ impl WholeTrace<'_> {
             .map(|at| self.moment(*at))
             .min();
         self.events.get(fault.at).is_some_and(|line| {
-            power_cut(&line.record.event).is_some_and(|cut| cut.lost > 0)
+            power_cut(&line.record.event).is_some_and(|cut| self.has_lost_writes(fault.at, cut))
                 && Some(self.moment(fault.at)) > from
                 && (violation.about.node).is_none_or(|node| line.record.node == Some(node))
         })

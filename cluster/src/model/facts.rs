@@ -41,7 +41,7 @@ pub struct ProgramFacts {
     /// A node has written to its data directory.
     pub has_written: bool,
     pub refused_calls: BTreeSet<String>,
-    /// The directories of their images in which nodes have left files. No fault has tested those.
+    /// The directories of their images in which nodes have left files. Only power cuts reach those.
     pub written_outside: BTreeSet<String>,
     pub gaps: RunGaps,
     /// The successful operations, by the name of the node that answered them.

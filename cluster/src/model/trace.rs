@@ -1,6 +1,7 @@
 //! What a trace of real programs has besides records: their logs, their history, and the packets of
 //! clients. A story numbers these lines after all events, and the document merges the two by time.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use afterimage_disk::disk::{OpRecord, VERB};
@@ -118,6 +119,8 @@ pub(crate) struct ProgramTrace {
     pub focus: Option<LogFocus>,
     /// Empty unless the run has failed.
     pub unsynced: Vec<UnsyncedCall>,
+    /// The paths outside a node's volumes that a power cut has changed, by the node and the time.
+    pub lost_outside: BTreeMap<(NodeId, u64), String>,
 }
 
 impl ProgramTrace {

@@ -2,6 +2,7 @@
 
 use afterimage_disk::disk::{OpKind, OpRecord};
 use afterimage_engine::NodeId;
+use afterimage_guest::__private::Stream;
 use afterimage_sim::plan::Milestone;
 
 use super::ProgramRun;
@@ -28,7 +29,7 @@ impl ProgramRun {
         }
     }
 
-    pub(super) fn take_assertion(&mut self, id: NodeId, line: &str) {
+    pub(super) fn take_assertion(&mut self, id: NodeId, stream: Stream, line: &str) {
         self.world.recorder.add_to_digest(&line);
         let (role, is_running) = (self.guest(id).role, self.guest(id).started_us.is_some());
         let heard = self.assertions.follow(role, line);
@@ -55,7 +56,7 @@ impl ProgramRun {
                 self.violate_quoting(violation, &[id]);
             }
             // A kill has cut the line short.
-            Err(_) if !is_running => {}
+            Err(_) if !is_running && stream == Stream::Assertions => {}
             Err(wrong) => {
                 let why = format!("{role} has written a bad assertion ({wrong}): {line}");
                 self.give_up(excerpt(&why, LINE_CHARS_MAX), &[id]);

@@ -150,7 +150,7 @@ impl ProgramRun {
         let guest = self.guest(id);
         guest.started_us = None;
         guest.last.power_cut_us = Some(now_us);
-        let cut = guest.machine.cut_power(now_us);
+        let cut = self.cut_power_of_machine(id);
         self.lose_jobs(id);
         self.unless_broken(id, cut);
         self.take_file_operations(id);
@@ -337,7 +337,9 @@ impl ProgramRun {
             {
                 self.take_client_line(id, &line);
             }
-            (Event::Line(Stream::Assertions, line), _) => self.take_assertion(id, &line),
+            (Event::Line(stream @ (Stream::Assertions | Stream::AssertionFile), line), _) => {
+                self.take_assertion(id, stream, &line);
+            }
             (Event::Line(Stream::Stdout, line), GuestRole::Probe) => self.name_leader(id, &line),
             (Event::Line(Stream::Job(number), line), _) => {
                 self.world.recorder.add_to_digest(&line);

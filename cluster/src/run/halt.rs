@@ -77,6 +77,9 @@ impl ProgramRun {
         // A kill also compares the node's real files with its simulated disk.
         for id in self.guest_ids(|_| true) {
             self.kill_guest(id);
+            for (stream, line) in self.guest(id).machine.take_last_assertions() {
+                self.take_assertion(id, stream, &line);
+            }
         }
         if self.is_halted {
             let time = millis(self.world.now_us);

@@ -3,13 +3,16 @@
 
 use afterimage_disk::__private::{FLUSH_EVERY_US, FateRow, expire_changes};
 use afterimage_engine::NodeId;
+use afterimage_guest::__private::GuestError;
+use afterimage_sim::run::Safeguard;
 
 use super::ProgramRun;
 use super::guests::Turn;
-use crate::model::OldestLoss;
+use crate::model::{LineKind, OldestLoss, excerpt};
 
 /// A change may outlast its limit by this time.
 const EXPIRE_EVERY_US: u64 = 200_000;
+const PATHS_CHARS_MAX: usize = 200;
 
 impl ProgramRun {
     /// Comes at each review, whose times are multiples of its period.
@@ -25,6 +28,8 @@ impl ProgramRun {
             }
             if now_us.is_multiple_of(FLUSH_EVERY_US) {
                 self.take_turn(node, Turn::FlushMaps);
+                let aged = self.guest(node).machine.age_containers();
+                self.unless_broken(node, aged);
             }
             expire_changes(&self.world.machine(node).disk, now_us);
         }
@@ -34,7 +39,32 @@ impl ProgramRun {
         for node in self.world.ids() {
             self.take_turn(node, Turn::FlushMaps);
             self.world.machine(node).disk.sync_all();
+            let synced = self.guest(node).machine.sync_containers();
+            self.unless_broken(node, synced);
         }
+    }
+
+    /// Cuts the power of a node's machine. The simulated disk does not have the files outside a container's
+    /// volumes, so the trace gets their losses here.
+    pub(super) fn cut_power_of_machine(&mut self, node: NodeId) -> Result<(), GuestError> {
+        let now_us = self.world.now_us;
+        if self.world.options.safeguard == Some(Safeguard::NothingLost) {
+            self.guest(node).machine.sync_containers()?;
+        }
+        let lost = self.guest(node).machine.cut_power(now_us)?;
+        if !lost.is_empty() && self.world.recorder.has_walkthrough() {
+            let paths = Vec::from_iter(lost.iter().map(|path| format!("`{}`", path.display())));
+            let paths = excerpt(
+                &self.cluster.variables.mask(&paths.join(", ")),
+                PATHS_CHARS_MAX,
+            );
+            let text = || {
+                format!("(the power cut has lost unsynced changes outside its volumes: {paths})")
+            };
+            self.trace_program(node, LineKind::Log, "log", text);
+            self.trace.lost_outside.insert((node, now_us), paths);
+        }
+        Ok(())
     }
 
     pub(super) fn note_oldest_loss(&mut self, node: NodeId, fates: &[FateRow]) {

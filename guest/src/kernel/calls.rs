@@ -3,6 +3,7 @@
 #![allow(non_upper_case_globals)] // The names of the calls.
 
 mod aio;
+mod container_files;
 mod copies;
 mod descriptors;
 mod disk;
@@ -36,6 +37,7 @@ use crate::interface::{Event, GuestError};
 use crate::memory::Memory;
 use crate::tracee::{call_of, with_call};
 pub(super) use aio::Aio;
+pub(super) use container_files::AfterCall;
 pub(super) use futex::FutexKey;
 pub(super) use syncs::SyncedWrite;
 
@@ -101,7 +103,8 @@ const TABLE: &[(&[c_long], Treatment)] = &[
     (&[SYS_ioctl], by!(control_device)),
     (&[SYS_read, SYS_readv, SYS_pread64, SYS_preadv, SYS_preadv2], by!(read)),
     (&[SYS_lseek], by!(seek)),
-    (&[SYS_write, SYS_writev, SYS_pwrite64, SYS_pwritev, SYS_pwritev2], by!(write)),
+    (&[SYS_write, SYS_writev, SYS_pwrite64, SYS_pwritev], by!(write)),
+    (&[SYS_pwritev2], by!(write_with_flags)),
     (&[SYS_sendfile], by!(send_file)),
     // Go copies by itself only after this error.
     (&[SYS_splice], Refused(Errno::INVAL)),
@@ -286,7 +289,10 @@ impl Kernel<'_> {
         // Another thread could change what the decision to let the call through rests on.
         let is_real = matches!(handled, Ok(State::Continues));
         self.settle(handled)?;
-        if is_real { self.resume() } else { Ok(()) }
+        if is_real {
+            self.resume()?;
+        }
+        self.follow_real_call()
     }
 
     fn settle(&mut self, handled: Handled) -> Result<(), GuestError> {

@@ -44,8 +44,8 @@ impl System {
     ) -> Result<System, GuestError> {
         let id = hardware.boot.draw_program_id(&mut hardware.rng);
         let filter = calls::filter(program.container.is_some());
-        let changes = hardware.changes.for_start(program.container.as_ref());
-        let sandbox = Sandbox::new(&hardware.setup, program, changes, id, &filter)?;
+        let changes = hardware.changes.for_start(program.container.as_deref())?;
+        let sandbox = Sandbox::new(&hardware.setup, program, &changes, id, &filter)?;
         if let Some(sites) = &mut hardware.sites {
             sites.look_in(program.container.as_deref());
         }
@@ -70,11 +70,13 @@ impl System {
             aio: calls::Aio::default(),
             listing_salt: hardware.rng.next_u64(),
             preemption: None,
+            after_call: None,
             clock: SharedClock::new(&clock)?,
             sandbox,
         };
         let first = system.sandbox.launch(None)?;
         system.adopt_first(first, None, hardware)?;
+        hardware.changes.start(&system.sandbox)?;
         Ok(system)
     }
 
@@ -134,7 +136,13 @@ impl System {
         }
         hardware.objects.discard_all_passed();
         self.aio.finish_writes(&self.data)?;
-        hardware.changes.keep(&self.sandbox)?;
+        hardware.changes.stop(&self.sandbox)?;
+        let files = &mut hardware.assertion_files;
+        files.read(
+            &self.sandbox,
+            /* has_stopped */ true,
+            &mut hardware.events,
+        )?;
         self.data.close(&mut hardware.attributes)
     }
 

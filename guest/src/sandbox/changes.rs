@@ -1,51 +1,75 @@
-//! Keeps what programs have written into their container, outside the simulated disk, for the next start.
-//! No fault touches those files.
+//! Keeps what programs have written outside the simulated disk, for the next start.
+//!
+//! | files | after a kill | after a power cut |
+//! |---|---|---|
+//! | `/tmp` and `/dev/shm` of a machine without an image | kept | empty |
+//! | a container's, with its `/tmp` | kept | what is synced |
+//! | a container's `/dev/shm` | empty, because Docker mounts a new one at each start | empty |
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, Permissions};
-use std::io;
-use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
+use std::mem;
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-
-use rustix::io::Errno;
 
 use super::Sandbox;
-use super::child::{HELD, OPAQUE};
+use super::child::HELD;
+use super::tree::read_tree;
+use super::writable_layer::{WritableLayer, WriteBack};
+use crate::data_dir::own_path;
 use crate::interface::{Container, GuestError, Layer, LayerEntry};
 
-/// The size of the container's upper layer. Only sparse files can be longer.
-const BYTES_MAX: u64 = 1 << 30;
+const TEMPORARY_DIRS: [&str; 2] = ["/tmp", "/dev/shm"];
 
 #[derive(Default)]
 pub struct Changes {
     /// By the root of the image over which each lies. An action may run another image between two starts.
-    layers: BTreeMap<PathBuf, Layer>,
+    layers: BTreeMap<PathBuf, WritableLayer>,
+    /// The temporary directories of the latest start. A descriptor keeps its filesystem in memory, so the
+    /// files are read only if another start needs them.
+    temporary: Vec<(&'static Path, OwnedFd)>,
     /// Where there have been files: the outermost new directory, or else a directory of the image.
     pub dirs: BTreeSet<PathBuf>,
 }
 
 impl Changes {
-    pub fn for_start(&mut self, container: Option<&Arc<Container>>) -> &Layer {
-        let root = container.map(|it| it.root.clone()).unwrap_or_default();
-        self.layers.entry(root).or_default()
+    pub fn layer_of(&mut self, container: &Container) -> &mut WritableLayer {
+        self.layers.entry(container.root.clone()).or_default()
     }
 
-    pub fn discard(&mut self) {
-        self.layers.clear();
+    /// The files with which a start begins.
+    pub fn for_start(&mut self, container: Option<&Container>) -> Result<Layer, GuestError> {
+        if let Some(container) = container {
+            return Ok(self.layer_of(container).cached.clone());
+        }
+        let mut files = Layer::new();
+        for (dir, held) in mem::take(&mut self.temporary) {
+            files.extend(read_tree(&own_path(&held), dir, &mut |file| file.read())?);
+        }
+        Ok(files)
+    }
+
+    /// Call this before a program runs.
+    pub fn start(&mut self, sandbox: &Sandbox) -> Result<(), GuestError> {
+        if let Some(container) = &sandbox.container {
+            let upper = sandbox.init.0.caller().descriptor(HELD as u64 + 1);
+            return Ok(self.layer_of(container).start(upper)?);
+        }
+        for dir in TEMPORARY_DIRS.map(Path::new) {
+            if dir != sandbox.data_dir {
+                self.temporary.push((dir, sandbox.open_dir(dir)?));
+            }
+        }
+        Ok(())
     }
 
     /// Call this when no program runs any more.
-    pub fn keep(&mut self, sandbox: &Sandbox) -> Result<(), GuestError> {
+    pub fn stop(&mut self, sandbox: &Sandbox) -> Result<(), GuestError> {
         let Some(container) = &sandbox.container else {
             return Ok(());
         };
-        let upper = sandbox.init.0.caller().descriptor(HELD as u64 + 1);
-        let mut room = BYTES_MAX;
         let layer = self.layers.entry(container.root.clone()).or_default();
-        layer.clear();
-        read_dir(layer, &upper, Path::new("/"), &mut room)?;
-        for (path, entry) in layer.iter() {
+        layer.stop()?;
+        for (path, entry) in &layer.cached {
             if let (LayerEntry::File { .. }, Some(parent)) = (entry, path.parent()) {
                 let is_old = |dir: &&Path| {
                     let found = container.on_host(dir).symlink_metadata();
@@ -58,45 +82,22 @@ impl Changes {
         }
         Ok(())
     }
-}
 
-fn read_dir(layer: &mut Layer, real: &Path, dir: &Path, room: &mut u64) -> Result<(), GuestError> {
-    for found in fs::read_dir(real)? {
-        let found = found?;
-        let (real, path) = (found.path(), dir.join(found.file_name()));
-        let status = found.metadata()?;
-        let (kind, mode) = (status.file_type(), status.mode() & 0o1777);
-        if kind.is_dir() || kind.is_file() {
-            // The layer is discarded anyway.
-            fs::set_permissions(&real, Permissions::from_mode(0o700))?;
-        }
-        let entry = if kind.is_dir() {
-            read_dir(layer, &real, &path, room)?;
-            let is_opaque = is_opaque(&real)?;
-            LayerEntry::Dir { mode, is_opaque }
-        } else if kind.is_file() {
-            *room = room.checked_sub(status.len()).ok_or_else(|| {
-                let what = "its files outside the data directory exceed 1 GiB";
-                GuestError::Unsupported(format!("{what}, with {}", path.display()))
-            })?;
-            let bytes = fs::read(&real)?.into();
-            LayerEntry::File { mode, bytes }
-        } else if kind.is_symlink() {
-            LayerEntry::Link(fs::read_link(&real)?)
-        } else if kind.is_socket() {
-            LayerEntry::Socket
-        } else {
-            LayerEntry::Removed
-        };
-        layer.insert(path, entry);
+    /// No program may run.
+    pub fn discard(&mut self) {
+        self.layers.clear();
+        self.temporary.clear();
     }
-    Ok(())
-}
 
-fn is_opaque(dir: &Path) -> io::Result<bool> {
-    let mut value = [0];
-    match rustix::fs::getxattr(dir, OPAQUE, &mut value) {
-        Err(Errno::NODATA | Errno::OPNOTSUPP) => Ok(false),
-        read => Ok(read.map(|_| value == *b"y")?),
+    pub fn write_back(&mut self, which: WriteBack) -> Result<(), GuestError> {
+        let mut layers = self.layers.values_mut();
+        layers.try_for_each(|layer| layer.write_back(which))
+    }
+
+    /// No program may run. Returns the paths of containers that have lost a change.
+    pub fn cut_power(&mut self) -> BTreeSet<PathBuf> {
+        self.temporary.clear();
+        let layers = self.layers.values_mut();
+        layers.flat_map(WritableLayer::cut_power).collect()
     }
 }

@@ -79,7 +79,7 @@ pub fn steps(
         .flat_map(|path| [path.clone(), without_links(path)])
         .collect();
     let mut plan = RootPlan::new(setup);
-    plan.build(setup, &data_dir, &visible)
+    plan.build(setup, &data_dir, &visible, changes)
         .map_err(|cause| GuestError::Start {
             step: "list the host's directories".to_owned(),
             cause,
@@ -195,6 +195,7 @@ impl RootPlan {
         setup: &Setup,
         data_dir: &Path,
         visible: &BTreeSet<PathBuf>,
+        kept: &Layer,
     ) -> io::Result<()> {
         self.0.push(Step::Tmpfs(inside("/")?, SMALL));
         let files = system_files::in_etc(setup);
@@ -225,9 +226,15 @@ impl RootPlan {
         self.read_only("/", false)?;
         self.mount_system_dirs(setup)?;
         self.0.push(Step::Tmpfs(inside("/tmp")?, TEMPORARY));
-        self.reveal(temporary.into_iter())?;
+        let mut mounts = self.reveal(temporary.into_iter())?;
         self.dirs(data_dir)?;
-        self.finish(data_dir)
+        self.finish(data_dir)?;
+        // The kept files come once the host is out of reach, so that no step follows a program's link there.
+        mounts.push(data_dir);
+        let is_free = |(path, _): &(&PathBuf, _)| {
+            !(mounts.iter()).any(|mount| path.starts_with(mount) || mount.starts_with(path))
+        };
+        self.layer("/", kept.iter().filter(is_free))
     }
 
     fn mount_system_dirs(&mut self, setup: &Setup) -> io::Result<()> {
@@ -306,19 +313,25 @@ impl RootPlan {
         Ok(())
     }
 
-    /// Shows paths that are in private directories. They must be sorted.
-    fn reveal<'a>(&mut self, paths: impl Iterator<Item = &'a PathBuf>) -> io::Result<()> {
-        let mut last: Option<&Path> = None;
+    /// Shows paths that are in private directories. They must be sorted. Returns those that it has mounted.
+    fn reveal<'a>(
+        &mut self,
+        paths: impl Iterator<Item = &'a PathBuf>,
+    ) -> io::Result<Vec<&'a Path>> {
+        let mut shown: Vec<&Path> = Vec::new();
         for path in paths {
             let is_inner = path.parent().is_some_and(is_private) && path != Path::new("/dev/shm");
             let is_plain = path.components().all(|it| it != Component::ParentDir);
-            if is_inner && is_plain && path.exists() && !last.is_some_and(|it| path.starts_with(it))
+            if is_inner
+                && is_plain
+                && path.exists()
+                && !shown.last().is_some_and(|it| path.starts_with(it))
             {
                 self.show(path)?;
-                last = Some(path);
+                shown.push(path);
             }
         }
-        Ok(())
+        Ok(shown)
     }
 
     fn show(&mut self, path: &Path) -> io::Result<()> {

@@ -292,7 +292,7 @@ pub fn outside_in_words(dirs: impl ExactSizeIterator<Item = impl fmt::Display>) 
     let names = dirs.take(NAMES_MAX).map(|dir| dir.to_string());
     let names = Vec::from_iter(names.chain(more.map(|count| format!("{count} more")))).join(", ");
     (!names.is_empty()).then(|| {
-        format!("not on the simulated disk, and so not tested: the nodes' files in {names}")
+        format!("a power cut loses what is unsynced, but no other fault of a disk reaches the nodes' files in {names}")
     })
 }
 

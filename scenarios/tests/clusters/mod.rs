@@ -11,6 +11,7 @@ mod campaigns;
 mod catalogue;
 mod checks;
 mod compose;
+mod container_files;
 mod cores;
 mod damage;
 mod evidence;

@@ -17,6 +17,11 @@ use crate::data_dir::{
 use crate::kernel::{Kernel, State, System};
 use crate::tracee::Tracee;
 
+fn shared_maps(thread: Tracee, address: u64, len: u64) -> io::Result<Vec<Map>> {
+    let maps = thread.caller().shared_maps(address, len);
+    maps.ok_or_else(|| io::Error::other("the memory maps can't be read"))
+}
+
 impl System {
     pub fn flush_maps(&mut self) -> io::Result<()> {
         self.data.try_write_back()
@@ -97,6 +102,13 @@ impl Kernel<'_> {
             let (file, real) = (mapped.file.clone(), own_path(&mapped.real));
             self.sync_in_call(&file, &real, SyncMode::Data, Some(map.bytes()))?;
         }
+        let device = self.device_in_maps();
+        for map in shared_maps(self.tracee(), address, len)? {
+            if !map.file.starts_with(&device) {
+                let inode = map.file.rsplit(' ').next();
+                self.sync_mapped_outside(inode.and_then(|inode| inode.parse().ok()))?;
+            }
+        }
         // As in Linux, a gap in the range is reported after the maps around it are synced.
         self.real(number, check).and(SUCCESS)
     }
@@ -109,8 +121,7 @@ impl Kernel<'_> {
 
     /// The shared maps of the data directory in this range, each with its real inode.
     fn maps_on_disk(&self, thread: Tracee, address: u64, len: u64) -> io::Result<Vec<(u64, Map)>> {
-        let maps = thread.caller().shared_maps(address, len);
-        let maps = maps.ok_or_else(|| io::Error::other("the memory maps can't be read"))?;
+        let maps = shared_maps(thread, address, len)?;
         let device = self.device_in_maps();
         let with_inode = |map: Map| Some((map.file.strip_prefix(&device)?.parse().ok()?, map));
         Ok(maps.into_iter().filter_map(with_inode).collect())

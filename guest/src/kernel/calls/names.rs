@@ -104,6 +104,7 @@ impl Kernel<'_> {
         );
         // The real kernel refuses to cross the border of the data directory.
         let (Some(from), Some(to)) = (old.changeable(), new.changeable()) else {
+            self.follow_rename(&old, &new)?;
             return Ok(State::Continues);
         };
         let is_exchange = flags == RENAME_EXCHANGE;

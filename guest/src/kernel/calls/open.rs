@@ -65,7 +65,9 @@ impl Kernel<'_> {
         // The real files are in memory. A direct write needs a sync like any other.
         args[2] &= !(O_DIRECT as u64);
         let place = self.locate(args[0], args[1], !has(O_NOFOLLOW) && !has(O_CREAT | O_EXCL))?;
-        if let Some(object) = place.object {
+        let writes_assertions =
+            place.is_for_assertions && flags & O_ACCMODE != O_RDONLY && !has(O_CREAT | O_EXCL);
+        if let Some(object) = place.object.filter(|_| !writes_assertions) {
             self.hardware.objects.retain(object);
             return self.install(object, has(O_CLOEXEC));
         }
@@ -89,10 +91,7 @@ impl Kernel<'_> {
                 let object = self.hardware.objects.open_random();
                 return self.install(object, has(O_CLOEXEC));
             }
-            _ if place.is_for_assertions
-                && flags & O_ACCMODE != O_RDONLY
-                && !has(O_CREAT | O_EXCL) =>
-            {
+            _ if writes_assertions => {
                 let object = self.hardware.objects.open_output(Stream::Assertions);
                 return self.install(object, has(O_CLOEXEC));
             }
@@ -109,7 +108,10 @@ impl Kernel<'_> {
             (None, Some(path)) if has(O_CREAT) && place.may_change_dir && !place.needs_dir => {
                 self.create(path, args)?
             }
-            _ => return Ok(State::Continues),
+            _ => {
+                self.follow_open(&place, flags);
+                return Ok(State::Continues);
+            }
         };
         self.process()
             .files

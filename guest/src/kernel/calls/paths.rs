@@ -14,9 +14,9 @@ use rustix::io::{Errno, retry_on_intr};
 use super::files::Opened;
 use super::{CallError, Handled, require};
 use crate::data_dir::own_path;
-use crate::interface::ASSERTIONS_PATH;
 use crate::kernel::{Kernel, State};
 use crate::objects::ObjectId;
+use crate::sandbox::is_for_assertions;
 
 const LINKS_MAX: usize = 40;
 
@@ -45,6 +45,9 @@ pub(super) struct Place {
     pub object: Option<ObjectId>,
     /// For a path like `/proc/self/fd/3`, if that is a file of the data directory without a name.
     pub nameless: Option<Opened>,
+    /// Its path without links, if it is in a container and not on the disk.
+    pub in_container: Option<PathBuf>,
+    /// The path leads to or through an entry for assertions.
     pub is_for_assertions: bool,
 }
 
@@ -131,7 +134,11 @@ impl Kernel<'_> {
     }
 
     pub(super) fn locate_entry(&mut self, dir: u64, name_at: u64) -> Handled<Place> {
-        self.look_up(dir, name_at, LastLink::Kept)
+        let place = self.look_up(dir, name_at, LastLink::Kept)?;
+        if place.is_for_assertions {
+            self.follow_assertion_entry()?;
+        }
+        Ok(place)
     }
 
     /// What a path like `/proc/self/fd/3` leads to, if no other path does.
@@ -168,10 +175,15 @@ impl Kernel<'_> {
                 .map_err(|_| Errno::BADF)?
                 .join(path);
         }
+        let is_container = self.system.sandbox.container.is_some();
+        let mut has_met_assertions = false;
         for _ in 0..LINKS_MAX {
             let (parent, name) = split(&path);
             if follows && let Some(place) = self.unnamed_place(&path)? {
-                return Ok(place);
+                return Ok(Place {
+                    is_for_assertions: has_met_assertions,
+                    ..place
+                });
             }
             self.prepare_path(&path)?;
             let dir = self.system.sandbox.open_dir(parent).map_err(lookup_error)?;
@@ -180,12 +192,13 @@ impl Kernel<'_> {
                     Err(Errno::NOENT) => None,
                     status => Some(status.map_err(lookup_error)?),
                 };
+            let whole = fs::read_link(own_path(&dir))?.join(name);
+            has_met_assertions |= is_for_assertions(&path) || is_for_assertions(&whole);
             let ends_with_slash = path.as_os_str().as_bytes().ends_with(b"/");
             let mut place = Place {
                 status,
                 needs_dir: ends_with_slash,
-                is_for_assertions: path.parent() == Path::new(ASSERTIONS_PATH).parent()
-                    && path.extension() == Path::new(ASSERTIONS_PATH).extension(),
+                is_for_assertions: has_met_assertions,
                 ..Place::default()
             };
             let needs_dir = ends_with_slash && last_link != LastLink::Kept;
@@ -201,10 +214,11 @@ impl Kernel<'_> {
             }
             let of_dir = retry_on_intr(|| rustix::fs::fstat(&dir)).map_err(lookup_error)?;
             if name != "." && of_dir.st_dev == self.system.data.device {
-                let whole = fs::read_link(own_path(&dir))?.join(name);
                 place.on_disk = Some(self.on_disk(&whole)?);
                 place.volume = self.system.sandbox.volume_of(&whole);
                 place.may_change_dir = !of_dir.st_mode & (S_IWUSR | S_IXUSR) == 0;
+            } else if is_container {
+                place.in_container = Some(whole);
             }
             return Ok(place);
         }

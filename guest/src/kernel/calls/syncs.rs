@@ -61,7 +61,7 @@ impl Kernel<'_> {
         let metadata = opened.real.metadata()?;
         let is_on_disk = metadata.dev() == self.system.data.device && metadata.nlink() > 0;
         if opened.file.is_none() && !is_on_disk {
-            return SUCCESS;
+            return self.sync_outside(&opened).and(SUCCESS);
         }
         if !self.is_sync_due()? {
             return Ok(State::Called);
@@ -85,10 +85,13 @@ impl Kernel<'_> {
         if call.number == SYS_syncfs
             && self.opened(call.args[0])?.real.metadata()?.dev() != self.system.data.device
         {
-            return SUCCESS;
+            return self.sync_container().and(SUCCESS);
         }
         if !self.is_sync_due()? {
             return Ok(State::Called);
+        }
+        if call.number == SYS_sync {
+            self.sync_container()?;
         }
         let data = &mut self.system.data;
         let synced = data.write_back(None).and_then(|()| data.process.sync_all());

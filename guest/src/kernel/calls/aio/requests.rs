@@ -221,6 +221,8 @@ impl Kernel<'_> {
                         self.watch_unsaved_pages(None)?;
                     }
                     synced?;
+                } else {
+                    self.sync_outside(&opened)?;
                 }
                 Ok(Step::Complete(count.cast_signed()))
             }
@@ -232,6 +234,9 @@ impl Kernel<'_> {
         let Some(file) = &opened.file else {
             // The file is in the machine's own memory, like those of `/tmp`.
             let count = rustix::io::pwrite(&opened.real, bytes, offset)?;
+            if opened.sync_mode().is_some() {
+                self.sync_outside(&opened)?;
+            }
             return Ok(Step::Complete(count as i64));
         };
         let earlier_stores = self.write_back_small_maps();
