@@ -22,6 +22,7 @@ mod replay;
 mod report;
 mod runner;
 mod shrink;
+mod std_streams;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

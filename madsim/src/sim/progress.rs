@@ -73,7 +73,7 @@ impl Progress {
 }
 
 /// Not `eprint!`, which the harness holds back until the test ends, and hides if it passes.
-pub(super) fn print_now(text: &str) {
+fn print_now(text: &str) {
     io::stderr()
         .write_all(text.as_bytes())
         .expect("write to standard error");

@@ -200,6 +200,13 @@ pub enum Error {
     /// No seed used a simulated disk.
     #[error("vacuous: no seed used a simulated disk")]
     DiskUnused,
+    /// This seed wrote to something other than the simulated disks and the standard streams.
+    #[error(
+        "vacuous: seed {0} writes outside the simulated disks, where no power cut reaches the data. \
+         Use `afterimage_madsim::fs`, or `afterimage_libc::mount` for `std::fs` and C libraries. If \
+         the writes are not the service's data (a log file, say), set `Test::allow_real_io`"
+    )]
+    RealWrites(u64),
     /// These faults were armed or given a probability, and fired in no seed.
     #[error(
         "vacuous: in no seed did these fire: {} (`Test::allow_unfired_faults` accepts that)",

@@ -15,10 +15,11 @@ use madsim::runtime::{Builder, Runtime};
 use super::explain::explain;
 use super::log::Log;
 use super::plan::{Choice, Plan};
-use super::progress::{Progress, print_now};
+use super::progress::Progress;
 use super::shrink::{Shrinker, fails_alike};
 use super::{
     CURRENT, DiskConfig, Disks, Error, Failure, Plugin, Report, Shrunk, Stats, lock, replay,
+    std_streams,
 };
 
 /// Runs `body` under madsim on 100 seeds, with a simulated disk for each node. Short for
@@ -56,6 +57,7 @@ pub struct Test {
     shows_progress: bool,
     checks_determinism: bool,
     allows_unfired_faults: bool,
+    allows_real_io: bool,
 }
 
 impl Default for Test {
@@ -71,6 +73,7 @@ impl Default for Test {
             shows_progress: false,
             checks_determinism: false,
             allows_unfired_faults: false,
+            allows_real_io: false,
         }
     }
 }
@@ -137,6 +140,13 @@ impl Test {
         self
     }
 
+    /// Passes even if the test writes to real files. Without this, a seed that writes anything
+    /// outside the simulated disks is run again, to see whether it has only printed.
+    pub fn allow_real_io(mut self) -> Self {
+        self.allows_real_io = true;
+        self
+    }
+
     /// Runs `body` once for each seed, and prints what was covered. A failure is printed at once,
     /// and then shrunk.
     ///
@@ -170,11 +180,10 @@ impl Test {
         let plan = replayed.clone().unwrap_or_default();
         let limit = settings.time_limit.unwrap_or(self.time_limit);
         // A fresh thread for each run: std draws the keys of its hash maps once per thread.
-        let run_once = |seed, log, limit| {
-            let work = || self.simulate(&settings, seed, log, limit, &body);
-            let joined = thread::scope(|scope| scope.spawn(work).join());
-            joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-        };
+        let run_once =
+            |seed, log, limit| on_new_thread(|| self.simulate(&settings, seed, log, limit, &body));
+        // A mount checks each write itself.
+        let checks_writes = !self.allows_real_io && INTERPOSER.get().is_none();
         let run_seed = |seed| {
             let mut log = Log::new(plan.clone());
             log.is_verbose = is_replay;
@@ -185,6 +194,14 @@ impl Test {
                     return Err(Error::Nondeterministic(seed));
                 }
             }
+            let only_prints = || {
+                let again = || self.simulate(&settings, seed, Log::new(plan.clone()), limit, &body);
+                std_streams::mute().is_ok() && again().real_writes == 0
+            };
+            let has_written = run.panic.is_none() && run.real_writes > 0;
+            if checks_writes && has_written && !on_new_thread(only_prints) {
+                return Err(Error::RealWrites(seed));
+            }
             Ok((seed, run))
         };
         let mut report = Report {
@@ -192,7 +209,6 @@ impl Test {
             stats: Stats::default(),
             digest: 0,
         };
-        let mut real_writes = 0;
         let mut expected = BTreeMap::<String, bool>::new();
         let mut seeds = (0..settings.count).map(|index| settings.seed.wrapping_add(index));
         let jobs = usize::from(settings.jobs.max(1));
@@ -213,17 +229,12 @@ impl Test {
                     let failure = self.failure(seed, run, shrink_runs, limit, &again);
                     return Err(Error::Failed(Box::new(failure)));
                 }
-                real_writes += run.real_writes;
                 report.stats = report.stats.plus(run.stats);
                 report.digest = rng::hash(&[report.digest, run.log.digest()]);
                 for (fault, has_fired) in run.log.expected {
                     *expected.entry(fault).or_default() |= has_fired;
                 }
             }
-        }
-        // A mount checks each write, and a replay prints its operations.
-        if real_writes > 0 && INTERPOSER.get().is_none() && !is_replay {
-            warn_of_real_writes(real_writes);
         }
         expected.retain(|_, has_fired| !*has_fired);
         if report.stats.operations == 0 {
@@ -373,16 +384,9 @@ pub fn default_shrink_time(mut test: Test, limit: Duration) -> Test {
     test
 }
 
-/// Not a failure: without a mount, data can't be told from log messages.
-fn warn_of_real_writes(count: u64) {
-    let test = thread::current();
-    let text = format!(
-        "warning: {} made {count} writes outside the simulated disks. Unless they are log messages, \
-         that data is NOT TESTED: no power cut reaches it. `afterimage_libc::mount` simulates \
-         `std::fs` and C libraries, and names any other write.\n",
-        test.name().unwrap_or("the test"),
-    );
-    print_now(&text);
+fn on_new_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    let joined = thread::scope(|scope| scope.spawn(work).join());
+    joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 /// Runs the test's future to its end, or to the first panic that counts.

@@ -1,6 +1,7 @@
 //! Verdicts, replay and determinism. The tests that need environment variables run this binary
 //! again, filtered to `child`.
 
+use std::io::Write;
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicU8, Ordering::SeqCst};
@@ -115,28 +116,24 @@ fn the_printed_command_replays_the_shrunk_run() {
 
 #[test]
 #[allow(clippy::disallowed_methods, reason = "it bypasses the simulated disk")]
-fn a_pass_says_that_real_files_were_not_tested() {
-    if let Some(real) = std::env::var_os("REAL_FILE") {
-        Test::new().seeds(3).run(|| async {
+#[cfg(target_os = "linux")]
+fn a_test_that_writes_to_the_real_disk_is_blind() {
+    let dir = tempfile::tempdir().unwrap();
+    let save = |real_from_seed: u64| {
+        let real = dir.path().join("real");
+        async move {
             fs::write("simulated", "x").await.unwrap();
-            std::fs::write(&real, "x").unwrap();
-        });
-        return;
-    }
-    let (name, dir) = (
-        "runner::a_pass_says_that_real_files_were_not_tested",
-        tempfile::tempdir().unwrap(),
-    );
-    let output = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", name])
-        .env("REAL_FILE", dir.path().join("real"))
-        .output()
-        .unwrap();
-    let printed = String::from_utf8_lossy(&output.stderr);
-    assert!(
-        output.status.success() && printed.contains("made 3 writes outside"),
-        "{output:?}"
-    );
+            // Unlike `eprintln!`, this is not captured by the harness.
+            std::io::stderr().write_all(b" ").unwrap();
+            if madsim::runtime::Handle::current().seed() >= real_from_seed {
+                std::fs::write(real, "x").unwrap();
+            }
+        }
+    };
+    let test = Test::new().seeds(3);
+    assert_eq!(test.try_run(|| save(2)), Err(Error::RealWrites(2)));
+    assert_eq!(test.try_run(|| save(3)).unwrap().seeds, 3);
+    assert_eq!(test.allow_real_io().try_run(|| save(0)).unwrap().seeds, 3);
     assert_eq!(run_child(&[]).1, "");
 }
 
