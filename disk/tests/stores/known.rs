@@ -3,7 +3,7 @@
 use std::io::{ErrorKind, Write};
 use std::process::Command;
 
-use afterimage_disk::explore::{Explore, Explored, Inconsistent};
+use afterimage_disk::explore::{Acks, Explore, Explored, Inconsistent};
 use afterimage_disk::std_fs::{self as fs, File};
 
 use super::failure;
@@ -83,15 +83,18 @@ fn a_failure_is_not_shrunk_into_another() {
 
 #[test]
 fn the_limits_of_a_pass_are_shown_under_the_harness_or_fail_it() {
-    let ignoring_acks = |explore: Explore| {
-        explore.run(
-            |_, acks| Ok(fs::write("data", "d").map(|()| acks.ack(()))?),
+    let ending_early = |explore: Explore| {
+        explore.known(&["gives up"]).run(
+            |_, _: &Acks<()>| {
+                fs::write("data", "d")?;
+                Err("the workload gives up".into())
+            },
             |_, _| Ok(fs::read_dir(".").map(drop)?),
         )
     };
     if std::env::var_os("IS_CHILD").is_some() {
         explore(Explore::new().known(&["index is", "fixed"])).assert();
-        return ignoring_acks(Explore::new()).assert();
+        return ending_early(Explore::new()).assert();
     }
     let shown = shown_by_child();
     assert_eq!(
@@ -102,11 +105,7 @@ fn the_limits_of_a_pass_are_shown_under_the_harness_or_fail_it() {
     assert!(shown.contains("\"fixed\" occurred in 0 runs"), "{shown}");
     assert!(shown.contains("\"index is\" occurred in") && shown.matches(" 0 runs").count() == 1);
     let demanding = Explore::new().require_complete(true);
-    assert!(
-        failure(ignoring_acks(demanding))
-            .what
-            .contains("INCOMPLETE")
-    );
+    assert!(failure(ending_early(demanding)).what.contains("INCOMPLETE"));
     let demanding = demanding.known(&["index is"]);
     explore(demanding).assert();
     assert!(

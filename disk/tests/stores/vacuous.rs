@@ -56,18 +56,15 @@ fn a_store_with_some_files_on_the_real_disk() {
             .insert(std::fs::read_to_string(dir.path().join("7"))?.parse()?);
         verify(&log, acked)
     };
-    let strict =
-        |explore: Explore| explore.run_with_recovery(write, |fs, acked, _| check(fs, acked));
-    let explore = || Explore::new().depth(1);
-    assert_vacuous(strict(explore()), "writes outside the simulated disk");
-    for allowed in [
-        strict(explore().allow_real_io(true)),
-        explore().run(write, check),
-    ] {
-        allowed.assert();
-        let limit = "INCOMPLETE, not tried: what the check reads from outside";
-        assert!(allowed.to_string().contains(limit), "{allowed}");
-    }
+    let explore = Explore::new().depth(1);
+    let cause = "writes outside the simulated disk";
+    assert_vacuous(explore.run(write, check), cause);
+    let recovery = |fs, acked: &[u8], _: &Acks<u8>| check(fs, acked);
+    assert_vacuous(explore.run_with_recovery(write, recovery), cause);
+    let allowed = explore.allow_real_io(true).run(write, check);
+    allowed.assert();
+    let fact = "what the check reads from outside";
+    assert!(allowed.to_string().contains(fact), "{allowed}");
 }
 
 #[test]
@@ -92,21 +89,49 @@ fn a_check_that_ignores_the_acknowledgements() {
     let explore = || Explore::new().depth(1);
     let explored = explore().run_with_recovery(write, |_, _, _| check());
     assert_vacuous(explored, "passes on an empty disk");
-    // Released tests of consistency alone keep passing.
-    let explored = explore().run(write, |_, _| check());
+    assert_vacuous(
+        explore().run(write, |_, _| check()),
+        "passes on an empty disk",
+    );
+    assert_vacuous(
+        explore().run_seeds(9, write, |_, _| check()),
+        "`Explore::integrity`",
+    );
+    let explored = explore().integrity(true).run(write, |_, _| check());
     explored.assert();
-    let limit = "INCOMPLETE, not tried: acknowledgements: the check passes on an empty disk";
-    assert!(explored.to_string().contains(limit), "{explored}");
+    let fact = "whether acknowledged data survives";
+    assert!(explored.to_string().contains(fact), "{explored}");
 }
 
 #[test]
-fn a_check_of_only_the_first_acknowledgement_is_incomplete() {
+fn a_check_of_only_the_first_acknowledgement() {
+    let explore = |checked_max: usize| {
+        Explore::new().depth(1).run(
+            |_, acks| workload(Variant::Correct, acks),
+            |_, acked| {
+                verify(
+                    &Log::open(Variant::Correct)?,
+                    &acked[..acked.len().min(checked_max)],
+                )
+            },
+        )
+    };
+    assert_vacuous(explore(1), "all that follows the first acknowledgement");
+    explore(usize::MAX).assert();
+}
+
+#[test]
+fn an_acknowledgement_before_its_save_is_a_loss() {
     let explored = Explore::new().depth(1).run(
-        |_, acks| workload(Variant::Correct, acks),
-        |_, acked| verify(&Log::open(Variant::Correct)?, &acked[..acked.len().min(1)]),
+        |_, acks| {
+            let mut log = Log::open(Variant::Correct)?;
+            acks.ack(1);
+            put_all(&mut log, &[1], acks);
+            Ok(())
+        },
+        |_, acked| verify(&Log::open(Variant::Correct)?, acked),
     );
-    let limit = "INCOMPLETE, not tried: acknowledgements after the first";
-    assert!(explored.to_string().contains(limit), "{explored}");
+    assert!(!failure(explored).crashes.is_empty());
 }
 
 #[test]

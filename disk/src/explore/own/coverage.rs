@@ -47,24 +47,17 @@ pub(super) const CAPPED: &str =
 const _: () = assert!(crate::choices::GROUPS_MAX == 120);
 pub(super) const REPLAYED: &str = "all but the replayed crashes";
 pub(super) const REAL_READS: &str = "what the check reads from outside the simulated disk";
-pub(super) const LATER_ACKS: &str = "acknowledgements after the first: the check passes even if \
-                                     all that was written since is lost";
-pub(super) const ALL_ACKS: &str = "acknowledgements: the check passes on an empty disk";
+pub(super) const DURABILITY: &str = "whether acknowledged data survives (`integrity`)";
 const OTHER_ERRORS: &str = "wrong answers after a fault, unless they are `Inconsistent`";
 pub(super) const KNOWN_FAILURES: &str = "what follows a known failure";
 pub(super) const REST_OF_WORKLOAD: &str = "the rest of the workload, which has a known failure";
 pub(super) const OUT_OF_TIME: &str = "the rest of the search, because `time_limit` was reached";
 pub(super) const BLOCKED_WORKERS: &str = "whether the workers that wait for a lock or a full channel at the \
                                           end are deadlocked (join them)";
-const INCOMPLETE: [&str; 7] = [
-    BLOCKED_WORKERS,
-    REAL_READS,
-    ALL_ACKS,
-    LATER_ACKS,
-    CAPPED,
-    REST_OF_WORKLOAD,
-    OUT_OF_TIME,
-];
+/// What the test has declared, or what hides no loss. A blind test has failed in `vacuity`.
+const FACTS: [&str; 3] = [OTHER_ERRORS, REAL_READS, DURABILITY];
+/// These, `OVER_BUDGET` and `SOME_SCHEDULES` are the sampled gaps.
+const INCOMPLETE: [&str; 4] = [BLOCKED_WORKERS, CAPPED, REST_OF_WORKLOAD, OUT_OF_TIME];
 /// The summary of the schedules has a line for it.
 pub(super) const SOME_SCHEDULES: &str = "some schedules with at most 1 preemption";
 
@@ -161,7 +154,7 @@ pub(super) fn write(f: &mut fmt::Formatter<'_>, not_covered: &[&'static str]) ->
             not_tried.push(option);
         }
     }
-    not_tried.extend(not_covered.iter().find(|item| **item == OTHER_ERRORS));
+    not_tried.extend(not_covered.iter().filter(|item| FACTS.contains(item)));
     let (incomplete, mut absent): (Vec<&str>, Vec<&str>) = not_covered
         .iter()
         .partition(|item| INCOMPLETE.contains(item));

@@ -102,16 +102,17 @@ const REPLAY: &str = "AFTERIMAGE_REPLAY";
 /// those, see `Mount::schedule_threads` of `afterimage-libc`. You can also acknowledge that something was only begun: an enum of `Begun(x)` and `Done(x)` tells the
 /// recovery what *may* be there. Acknowledgements with the same `Debug` text count as equal.
 ///
-/// A test that could not have failed fails as *vacuous*: if the workload changes nothing on the
-/// simulated disk, or the recovery never touches it. [`Explore::run_with_recovery`] also fails if
-/// the recovery passes on an empty disk whatever was acknowledged, or if the store keeps files on
-/// the real disk (see [`Explore::allow_real_io`]).
+/// A test that could not have seen a loss is blind, and fails as *vacuous*: if the workload changes
+/// nothing on the simulated disk, if the recovery never touches that disk or accepts the loss of
+/// acknowledged data (see [`Explore::integrity`]), or if the store keeps files on the real disk (see
+/// [`Explore::allow_real_io`]).
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Explore {
     bounds: Bounds,
     profile: Profile,
     io_faults: bool,
     allow_real_io: bool,
+    integrity: bool,
     seeds: Option<u64>,
     known: &'static [&'static str],
     require_complete: bool,
@@ -210,12 +211,19 @@ impl Explore {
         self
     }
 
-    /// On Linux, [`Explore::run_with_recovery`] fails as vacuous if the workload makes real `write`
+    /// On Linux, a test fails as vacuous if the workload makes real `write`
     /// calls and the recovery makes real `read` calls, on the calling thread: some of the store's
     /// files seem to be real. Allow this if the calls are for something else, such as log messages
     /// and a fixture.
     pub fn allow_real_io(mut self, allow: bool) -> Self {
         self.allow_real_io = allow;
+        self
+    }
+
+    /// Declares that the recovery checks only consistency, and not that acknowledged data survives.
+    /// Without this, a recovery that accepts the loss of such data fails the test as vacuous.
+    pub fn integrity(mut self, only: bool) -> Self {
+        self.integrity = only;
         self
     }
 

@@ -16,6 +16,8 @@ const NOT_SIMULATED: &str = "Only `afterimage_disk::std_fs` and the `Fs` that th
     `std::fs`. There, select the import with a Cargo feature. `afterimage_libc::mount` simulates \
     `std::fs` itself.";
 
+const ONLY_CONSISTENCY: &str = "To test only consistency, set `Explore::integrity`.";
+
 fn not_simulated(under_test: &StoreUnderTest<'_>) -> &'static str {
     if under_test.store.is_scheduled() {
         "Only the files below the directory of the mount are simulated."
@@ -54,8 +56,7 @@ pub(super) fn before_search(
         let check = || process::check(under_test, &end.disk.fork(), end.promised);
         watch_real_io(check).1.reads > 0
     });
-    if reads && of_workload.writes > 0 && is_strict(under_test) && !under_test.explore.allow_real_io
-    {
+    if reads && of_workload.writes > 0 && !under_test.explore.allow_real_io {
         let name = under_test.recovery_name();
         return Err(vacuous(
             &format!("the workload writes outside the simulated disk, and the {name} reads there"),
@@ -86,6 +87,9 @@ pub(super) fn after_pass(
             &format!("It has to open the store anew, and not use one in memory. {advice}"),
         ));
     }
+    if under_test.explore.integrity {
+        return Ok(Some(coverage::DURABILITY));
+    }
     let (Some(first), Some(last)) = (workload.acks.first(), workload.acks.last()) else {
         return Ok(None);
     };
@@ -99,24 +103,24 @@ pub(super) fn after_pass(
     let next_change = between.iter().find(|op| is_change(op));
     let rejects_stale = next_change.map(|op| rejects(&workload.point(op.n).disk, 1));
     if rejects_stale != Some(true) && !rejects(&under_test.new_disk(), 0) {
-        if !is_strict(under_test) {
-            return Ok(Some(coverage::ALL_ACKS));
-        }
         return Err(vacuous(
             &format!("the {name} passes on an empty disk, whatever was acknowledged"),
             &format!(
                 "So it would not notice a loss. Either it does not look for what was \
-                 acknowledged, or it finds that in memory or in real files. {advice}"
+                 acknowledged, or it finds that in memory or in real files. {ONLY_CONSISTENCY} {advice}"
             ),
         ));
     }
-    Ok((rejects_stale == Some(false)).then_some(coverage::LATER_ACKS))
-}
-
-/// Whether a mere sign of a vacuous test fails it. A test that was written for `Explore::run` may
-/// be meant so: it may check consistency alone, or log messages and read a fixture.
-fn is_strict(under_test: &StoreUnderTest<'_>) -> bool {
-    under_test.explore.recovery_acks
+    if rejects_stale == Some(false) {
+        return Err(vacuous(
+            &format!("the {name} passes if all that follows the first acknowledgement is lost"),
+            &format!(
+                "It has to look for the data of each acknowledgement. If the later ones stand for no \
+                 data, leave them out. {ONLY_CONSISTENCY}"
+            ),
+        ));
+    }
+    Ok(None)
 }
 
 fn is_change(op: &OpRecord) -> bool {
