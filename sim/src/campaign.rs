@@ -42,7 +42,7 @@ const SHRINK_RUNS_MAX: u64 = 300;
 
 /// Runs a cluster of your members with one seed after another. Each seed draws its own faults:
 /// power cuts in the middle of file operations, failing syncs, full disks, partitions, lost and
-/// reordered messages.
+/// reordered messages, pauses and clock jumps.
 ///
 /// ```no_run
 /// # use afterimage_sim::member::Member;
@@ -511,6 +511,19 @@ impl Campaign {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_default_faults_are_those_that_a_lease_needs_too() {
+        let plans = (1..=SEEDS_DEFAULT)
+            .map(|seed| Campaign::new().plan(&crate::execute::engine::ENGINE, seed));
+        let steps = Vec::from_iter(plans.flat_map(|plan| plan.steps));
+        for name in ["pause", "jump"] {
+            assert!(
+                steps.iter().any(|step| step.action.name() == name),
+                "{name}"
+            );
+        }
+    }
 
     #[test]
     fn only_vacuous_seeds_that_chance_explains_are_tolerated() {

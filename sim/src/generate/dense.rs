@@ -125,7 +125,7 @@ impl Vocabulary {
         self.protocol.as_ref().map_or(DENSE.to_owned(), of_protocol)
     }
 
-    /// A word for each way in which its plans differ from the default ones. Corpora store these words.
+    /// A word for each way in which its plans differ from the plainest ones. Corpora store these words.
     pub fn options(&self) -> Vec<String> {
         let mut words = Vec::from_iter(self.is_unbounded.then(|| Self::UNBOUNDED.to_owned()));
         if self.profile != Profile::default() {
@@ -137,9 +137,12 @@ impl Vocabulary {
             ..
         }) = &self.protocol
         {
-            let removed = Fault::DEFAULT.iter().filter(|it| !faults.contains(it));
+            // The format of a corpus implies the other kinds, and names these two.
+            let is_implied = |fault: &&Fault| !matches!(fault, Fault::Pause | Fault::ClockJump);
+            let implied = Fault::DEFAULT.iter().filter(is_implied);
+            let removed = implied.filter(|it| !faults.contains(it));
             words.extend(removed.map(|fault| format!("without={fault:?}")));
-            let added = faults.iter().filter(|it| !Fault::DEFAULT.contains(it));
+            let added = faults.iter().filter(|it| !is_implied(it));
             words.extend(added.map(|fault| format!("with={fault:?}")));
             words.extend(deadline_ms.map(|_| "available".to_owned()));
         }

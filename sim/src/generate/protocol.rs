@@ -42,7 +42,7 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// All but `Pause` and `ClockJump`.
+    /// All kinds. A protocol with leases breaks only under `Pause` or `ClockJump`.
     pub const DEFAULT: &[Fault] = &[
         Fault::Kill,
         Fault::Partition,
@@ -51,6 +51,8 @@ impl Fault {
         Fault::IoError,
         Fault::FullDisk,
         Fault::SlowDisk,
+        Fault::Pause,
+        Fault::ClockJump,
     ];
 
     /// `None` for damage to durable data, because not every protocol has checksums.

@@ -145,7 +145,7 @@ fn failure<M: Member>(faults: &[Fault], mutant: Option<&'static MutantInfo>) -> 
 
 #[test]
 fn each_connection_delivers_a_prefix_between_its_two_notices() {
-    let faults = [Fault::DEFAULT, &[Fault::Pause]].concat();
+    let faults = Fault::DEFAULT.to_vec();
     assert_eq!(failure::<Counter<true, true>>(&faults, None), None);
     assert!(BREAKS.load(Relaxed) > 100);
     let unordered = failure::<Counter<false, true>>(&[Fault::SlowDisk], None);
