@@ -10,7 +10,6 @@ import shlex
 import subprocess
 import sys
 import tempfile
-import warnings
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -34,8 +33,8 @@ class PowerCut:
         """Records `workload`, and runs `check` on the states that a power cut can leave.
 
         `options` are those of `afterimage test`. Returns the JSON report. Raises `AssertionError`
-        with the text report if the check fails, or if the search did not test what it should.
-        Each warning of the report becomes a `UserWarning`.
+        with the text report if the check fails, if it could not have seen a loss, or if the search
+        is incomplete and `require_complete` is set.
         """
         __tracebackhide__ = True
         scratch = Path(tempfile.mkdtemp(dir=self._scratch))
@@ -61,9 +60,6 @@ class PowerCut:
         print(done.stdout, end="")
         print(done.stderr, end="", file=sys.stderr)
         result: dict[str, Any] = json.loads(report.read_bytes())
-        # pytest hides the output of a test that passes.
-        for warning in result["warnings"]:
-            warnings.warn(f"afterimage: {warning}", stacklevel=2)
         return result
 
 

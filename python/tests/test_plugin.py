@@ -52,9 +52,9 @@ def ignores_the_files(directory, printed):
     pass
 
 
-def test_a_warning_of_the_report_is_a_python_warning(power_cut):
-    with pytest.warns(UserWarning, match="never opened"):
-        power_cut(save, ignores_the_files)
+def test_a_blind_check_fails_even_if_the_search_may_be_incomplete(power_cut):
+    with pytest.raises(AssertionError, match=r"never\s+opened"):
+        power_cut(save, ignores_the_files, require_complete=False)
 
 
 def returns_false(directory, printed):

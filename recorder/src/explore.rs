@@ -79,7 +79,9 @@ pub fn search_from<'a>(
     let checker = Checker::new(explore, checking, expected, recording, &budget)?;
     let end = finished(recording, profile).map_err(Trouble::Play)?;
     let begun = checker.begin(&end);
-    checker.verify().and(begun)?;
+    let blind_check = begun.and_then(|()| checker.oracle.probe(recording));
+    checker.verify()?;
+    let blind_check = blind_check?;
     let mut options = Options {
         sound_max,
         ..explore.options
@@ -105,14 +107,13 @@ pub fn search_from<'a>(
         crash_recoveries(recording, explore, &checker, &explained)?;
     second.is_complete &= explained.sound.len() < SOUND_MAX;
     let caveats = checker.oracle.caveats(&explained.findings)?;
-    let left_out = left_out.into_iter().chain(later_saves.left_out);
-    let left_out = left_out.chain(caveats.left_out);
-    for what in left_out.chain(limits::left_out(recording, &end, budget.memory.as_ref())) {
-        coverage.leave_out(what);
-    }
-    if Note::all_of(recording).any(Note::hides_states) {
-        coverage.leave_out(Omission::HiddenStates);
-    }
+    let opens_nothing = |omission: &Omission| matches!(omission, Omission::OpensNothing { .. });
+    let blind_check = blind_check.filter(|_| !caveats.left_out.iter().any(opens_nothing));
+    let omissions = (caveats.left_out.into_iter().chain(blind_check))
+        .chain(hidden_states(recording, !old_or_new))
+        .chain(left_out)
+        .chain(later_saves.left_out)
+        .chain(limits::left_out(recording, &end, budget.memory.as_ref()));
     if checker.oracle.is_vacuous() {
         (coverage.power_cut_states, coverage.acknowledgements_tested) = (0, 0);
     }
@@ -145,6 +146,7 @@ pub fn search_from<'a>(
         ..TestReport::of(recording, &found, profile.name, [&fixes, &second_fixes])
     };
     checker.verify()?;
+    report.add_omissions(omissions);
     report.notes.extend(recording.notes_on_disks());
     report.notes.extend(caveats.notes);
     let runs_commands = checker.oracle.executor().is_some();
@@ -160,5 +162,16 @@ pub fn search_from<'a>(
         recording,
         found,
         report,
+    })
+}
+
+/// What the recorder could not see. `lines_count`: the check takes printed lines for acknowledgements.
+fn hidden_states(recording: &Recording, lines_count: bool) -> impl Iterator<Item = Omission> {
+    let notes = Note::all_of(recording).filter(|note| note.hides_states());
+    notes.filter_map(move |note| match note {
+        Note::LateOutput => lines_count.then_some(Omission::LateOutput),
+        _ => Some(Omission::HiddenStates {
+            remedy: note.remedy(),
+        }),
     })
 }

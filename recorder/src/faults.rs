@@ -150,9 +150,7 @@ impl<'a> FaultSearch<'a> {
         let not_reached = Omission::FaultsNotReached { missed, all };
         tally.left_out.extend((missed > 0).then_some(not_reached));
         let report = &mut result.report;
-        for what in tally.left_out {
-            report.leave_out(what);
-        }
+        report.add_omissions(tally.left_out);
         let lacking = tally
             .lacking
             .iter()

@@ -1,6 +1,8 @@
-//! Each reason for which a test of a program can be incomplete, beyond those of the search itself.
-//! A reason becomes a clause only when it enters the report.
+//! Each thing that a test of a program can leave untested, beyond the gaps of the search itself, and
+//! what that means for the verdict. An omission becomes a clause only when it enters the report. The
+//! clause of a blind one ends with the remedy.
 
+use afterimage_disk::explain::GapClass;
 use afterimage_disk::numbers::{bytes_in_words, grouped, plural};
 
 use crate::originals::named;
@@ -8,8 +10,13 @@ use crate::originals::named;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub(crate) enum Omission {
     // The recording, and the limits.
-    #[error("crash states that the recording does not show: see its notes")]
-    HiddenStates,
+    #[error("crash states that the recording does not show (see its notes): {remedy}")]
+    HiddenStates { remedy: &'static str },
+    #[error(
+        "durability: several lines were printed at once, so the program seems to buffer its \
+         output, and each line counts too late. Flush each line, and print only one for each save"
+    )]
+    LateOutput,
     #[error(
         "some losses where more than {} were unsynced (--max-unsynced): the oldest writes to a \
          file were kept or lost together, and count as the last of them",
@@ -19,10 +26,37 @@ pub(crate) enum Omission {
     #[error("the rest of the search: {0}")]
     Memory(String),
 
+    // A written check, or none.
+    #[error(
+        "whether the data survives: without a check, the program is only started again. Give \
+         --observe or --check. To test only the restart, pass --integrity"
+    )]
+    NoCheck,
+    #[error("all crash states: the check never opened anything in DIR and never failed. {advice}")]
+    OpensNothing { advice: &'static str },
+    #[error(
+        "durability: the check passes even if all that the program has saved is lost, whatever \
+         it has printed. Make the check verify each line of ACKS. To test only consistency, pass \
+         --integrity"
+    )]
+    IgnoresAcknowledgements,
+
     // `--observe` and `--old-or-new`.
     #[error(
+        "durability: --observe prints the same from the start to the end, so it shows nothing of \
+         what the printed lines stand for. Make it print that data. If only the old data matters, \
+         pass --integrity"
+    )]
+    ShowsNoChange,
+    #[error(
+        "--observe shows nothing new at {idle} of {}, so those acknowledge no data",
+        plural(*.all, "printed line")
+    )]
+    IdleLines { idle: u64, all: u64 },
+    #[error(
         "whether any data survives: --observe prints the same for the program's files and for an \
-         empty directory, as the reader of a cache does. So only damaged files are found"
+         empty directory, as the reader of a cache does. So only damaged files are found. Make it \
+         print the stored data, or pass --integrity"
     )]
     ShowsNoLoss,
     #[error(
@@ -37,12 +71,12 @@ pub(crate) enum Omission {
     SavesAfterLastLine,
     #[error(
         "durability: a line that reads like an acknowledgement adds no data, and more arrives with a \
-         later line, so the program may print before it saves"
+         later line, so the program may print before it saves. Save first, then print"
     )]
     SavesAfterLine,
     #[error(
         "whether the data is right next to an acknowledgement at which --observe fails: there is \
-         nothing to compare it with"
+         nothing to compare it with. Make the files readable at each printed line, or write a --check"
     )]
     NoReference,
     #[error(
@@ -55,7 +89,8 @@ pub(crate) enum Omission {
     )]
     NoOldFileChanged,
     #[error(
-        "{files}: {1}. To test that, give --observe a command that prints the data",
+        "{files}: {1}. To test that, give --observe a command that prints the data. If the data does \
+         not matter, name the file in --caches",
         files = named(.0.iter())
     )]
     Files(Vec<String>, Untestable),
@@ -69,17 +104,21 @@ pub(crate) enum Omission {
     RecoveriesInProcess,
     #[error("a power cut in the recovery from a kill, until the failures are fixed")]
     RecoveriesFromKills,
-    #[error("in a second power cut, {0}")]
-    InRecovery(String),
+    #[error("in a second power cut, {1}")]
+    InRecovery(GapClass, String),
     #[error("second power cuts in some recoveries: the search was stopped")]
     RecoveriesStopped,
-    #[error("some recoveries: ptrace did not see all that the check did")]
+    #[error("some recoveries: ptrace did not see all that the check did; use --recorder fuse")]
     RecoveryUnseen,
-    #[error("the rest of some recoveries: the check failed while it was recorded")]
+    #[error(
+        "the rest of some recoveries: the check failed while it was recorded; raise --check-limit, or try the other --recorder"
+    )]
     RecoveryFailed,
-    #[error("the sync_file_range, syncfs and sync calls of recoveries: not seen")]
+    #[error("the sync_file_range, syncfs and sync calls of recoveries are not seen")]
     RecoverySyncs,
-    #[error("second power cuts while asynchronous writes or syncs of a recovery are in flight")]
+    #[error(
+        "second power cuts while asynchronous writes or syncs of a recovery are in flight; use --recorder ptrace, which makes it fall back to ordinary calls"
+    )]
     RecoveryAsynchronous,
 
     // Saves after a crash.
@@ -97,12 +136,14 @@ pub(crate) enum Omission {
     RestartAfterKillUnlike,
     #[error(
         "saving after some crashes: the next run saves the same data again, which would hide a \
-         loss. Make the workload save new records in each run"
+         loss. Make the workload save new records in each run, or pass --no-later-saves"
     )]
     LaterSavesRepeat,
     #[error("saving after some crashes: the program {0}")]
     LaterSavesChangeOutside(String),
-    #[error("saving after a crash: the next run can't be recorded: {0}")]
+    #[error(
+        "saving after a crash: the next run can't be recorded: {0}; try the other --recorder, or pass --no-later-saves"
+    )]
     LaterSavesUnrecorded(String),
 
     // I/O faults.
@@ -127,14 +168,15 @@ pub(crate) enum Omission {
          the files from before the start; make it accept those"
     )]
     FaultsInSetup,
-    #[error("after an I/O fault, {0}")]
-    AfterFault(String),
+    #[error("after an I/O fault, {1}")]
+    AfterFault(GapClass, String),
     #[error("all I/O faults: {0}")]
     AllFaults(EarlyEnd),
     #[error("all I/O faults: when the program is run again without one, {0}")]
     NotRepeatable(String),
     #[error(
-        "some crashes after an I/O fault: the check fails after such a crash without a fault too"
+        "some crashes after an I/O fault: the check fails after such a crash without a fault too; \
+         fix that failure first"
     )]
     FailsWithoutFault,
     #[error(
@@ -180,11 +222,42 @@ pub(crate) enum Omission {
     UnknownCoverage,
     #[error("some I/O faults: the program made other calls in each shard")]
     ShardsDiffer,
+    #[error(
+        "unknown: a report of version 0.1 has gaps or warnings, or had no check, and does not say \
+         whether a loss could have been seen. Run that shard again"
+    )]
+    UnknownClasses,
 }
 
-impl From<Omission> for String {
-    fn from(omission: Omission) -> String {
-        omission.to_string()
+impl Omission {
+    /// The one table of classes. `None`: a fact that hides no loss, and leaves the search complete.
+    /// `tests_durability` is false with `--integrity`.
+    pub fn class(&self, tests_durability: bool) -> Option<GapClass> {
+        use Omission::*;
+        match self {
+            // These hide only the loss of acknowledged data, which `--integrity` permits.
+            LateOutput | NoCheck | IgnoresAcknowledgements | ShowsNoChange | ShowsNoLoss
+            | PrintsEarly | SavesAfterLastLine | SavesAfterLine => {
+                tests_durability.then_some(GapClass::Blind)
+            }
+            HiddenStates { .. } | OpensNothing { .. } | NoReference | NoOldFiles | NoOldFileChanged
+            | Files(..) | RecoveriesInProcess | RecoveryUnseen | RecoveryFailed
+            | RecoveryAsynchronous | LaterSavesUnlike | RestartAfterKillUnlike | LaterSavesRepeat
+            | LaterSavesChangeOutside(_) | LaterSavesUnrecorded(_) | NoFaultTarget(_) | FaultsInSetup
+            | NotRepeatable(_) | FailsWithoutFault | RestartRejected | RestartFails | RestartHangs
+            | SkippedLine | RestartUnlike | RefusedAfterFault(_) | UnknownClasses => Some(GapClass::Blind),
+            // A limit of time, memory or findings.
+            Unsynced(_) | Memory(_) | RecoveriesTooLarge(_) | RecoveriesFromKills | RecoveriesStopped
+            | LaterSavesStopped | FaultsStopped { .. } | AllFaults(_) | HandlingStopped(_)
+            | UnsyncedAfterFault
+            // The program's threads decide which calls it makes in a run.
+            | FaultsNotReached { .. } | HandlingNotReached | ShardsDiffer
+            // If that shard had a gap, `UnknownClasses` says so.
+            | UnknownCoverage => Some(GapClass::Sampled),
+            InRecovery(class, _) | AfterFault(class, _) => Some(*class),
+            // A sync that is not seen adds crash states, and removes none.
+            IdleLines { .. } | RecoverySyncs => None,
+        }
     }
 }
 

@@ -151,8 +151,10 @@ pub(crate) fn crash_recoveries(
         if !explained.complete && !checker.go_on(&progress) {
             recorder.left_out.insert(Omission::RecoveriesStopped);
         } else {
-            for what in outcome.coverage.left_out {
-                recorder.left_out.insert(Omission::InRecovery(what));
+            for (class, what) in outcome.coverage.gaps() {
+                recorder
+                    .left_out
+                    .insert(Omission::InRecovery(class, what.clone()));
             }
         }
     }

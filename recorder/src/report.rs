@@ -15,7 +15,7 @@ pub(crate) mod text;
 use std::time::Duration;
 
 use afterimage_disk::__private::{Fixes, LOCKED};
-use afterimage_disk::explain::{Coverage, Explained, Finding};
+use afterimage_disk::explain::{Coverage, Explained, Finding, GapClass};
 use afterimage_disk::shard::Shard;
 use serde::{Deserialize, Serialize};
 
@@ -97,7 +97,7 @@ pub struct TestReport {
     /// The common kinds of operation that the recording lacks.
     #[serde(default)]
     pub not_exercised: Vec<String>,
-    /// Reasons to doubt the check.
+    /// Reasons to doubt a finding.
     #[serde(default)]
     pub warnings: Vec<String>,
     /// The back end that recorded the program: `fuse` or `ptrace`.
@@ -127,7 +127,7 @@ pub enum Outcome {
     Passed,
     /// The check fails after a crash on the chosen filesystem.
     Failed,
-    /// Nothing was found, but too little was tested.
+    /// Nothing was found, but the test was blind, tested nothing, or had to be complete and is not.
     Inconclusive,
 }
 
@@ -169,16 +169,32 @@ impl TestReport {
         }
     }
 
-    /// With `require_complete`, only a report that shows that nothing was left out passes.
+    /// A blind test never passes. With `require_complete`, only a report that shows that nothing was left out passes.
     pub fn outcome(&self, require_complete: bool) -> Outcome {
         let is_shown_complete = self.complete && self.coverage.is_some();
         if self.has_failures() {
             Outcome::Failed
-        } else if self.tested_nothing() || (require_complete && !is_shown_complete) {
+        } else if self.tested_nothing()
+            || self.is_blind()
+            || (require_complete && !is_shown_complete)
+        {
             Outcome::Inconclusive
         } else {
             Outcome::Passed
         }
+    }
+
+    /// Whether some loss is known to have been out of the test's sight.
+    pub fn is_blind(&self) -> bool {
+        let mut gaps = self.coverage.iter().flat_map(Coverage::gaps);
+        self.has_unknown_classes() || gaps.any(|(class, _)| class == GapClass::Blind)
+    }
+
+    /// Whether this is a report of version 0.1 with something that may be blind.
+    fn has_unknown_classes(&self) -> bool {
+        let has_classes = self.coverage.as_ref().is_some_and(|it| it.blind.is_some());
+        let lacks_check = self.restarts && !self.integrity;
+        !has_classes && (!self.complete || !self.warnings.is_empty() || lacks_check)
     }
 
     /// What only POSIX permits does not count.
@@ -209,15 +225,28 @@ impl TestReport {
     }
 
     /// Marks the search as incomplete. `what` is a clause in lower case.
-    pub fn leave_out(&mut self, what: impl Into<String>) {
+    pub fn leave_out(&mut self, class: GapClass, what: impl Into<String>) {
         self.complete = false;
         if let Some(coverage) = &mut self.coverage {
-            coverage.leave_out(what);
+            coverage.leave_out(class, what);
+        }
+    }
+
+    /// Enters each omission as a gap of its class, or as a note.
+    pub(crate) fn add_omissions(&mut self, omissions: impl IntoIterator<Item = Omission>) {
+        for omission in omissions {
+            match omission.class(/* tests_durability */ !self.integrity) {
+                Some(class) => self.leave_out(class, omission.to_string()),
+                // The summary says once that `--integrity` leaves out durability.
+                None if omission.class(/* tests_durability */ true).is_some() => (),
+                None => add_new(&mut self.notes, [omission.to_string()]),
+            }
         }
     }
 
     /// Adds the report of another shard of the same search.
     pub fn merge(&mut self, other: TestReport) {
+        let has_unknown_classes = self.has_unknown_classes() || other.has_unknown_classes();
         for (sum, more) in [
             (&mut self.crash_points, other.crash_points),
             (&mut self.states, other.states),
@@ -236,14 +265,15 @@ impl TestReport {
             (None, None) => (),
             (ours, theirs) => {
                 *ours = ours.take().or(theirs);
-                self.leave_out(Omission::UnknownCoverage);
+                self.add_omissions([Omission::UnknownCoverage]);
             }
         }
         if let (Some(ours), Some(theirs)) = (&mut self.io_faults, other.io_faults)
             && !ours.merge(theirs)
         {
-            self.leave_out(Omission::ShardsDiffer);
+            self.add_omissions([Omission::ShardsDiffer]);
         }
+        self.add_omissions(has_unknown_classes.then_some(Omission::UnknownClasses));
         if let Some(theirs) = other.later_saves {
             self.later_saves.get_or_insert_default().merge(theirs);
         }

@@ -72,7 +72,8 @@ impl Test {
     }
 
     /// Checks the files after each crash: `check` gets their directory, and the lines that the
-    /// program had printed by then. The default check is that the program runs again on them.
+    /// program had printed by then. A test without any check is blind, unless it has
+    /// [`Test::integrity`]: it only runs the program again on the files.
     pub fn check(
         self,
         check: impl Fn(&Path, &[String]) -> Result<(), String> + Send + Sync + 'static,
@@ -286,7 +287,7 @@ impl Test {
         self
     }
 
-    /// Makes the test fail if the search left anything out, for example at its time limit.
+    /// Makes the test fail also if the search was only a sample, for example at its time limit.
     pub fn require_complete(mut self) -> Self {
         self.require_complete = true;
         self
@@ -299,7 +300,7 @@ impl Test {
     }
 
     /// Runs the test. Returns whether it passed, and the report as text. It does not pass if the
-    /// check fails after some crash, or if nothing was tested.
+    /// check fails after some crash, or if the test [is blind](TestReport::is_blind) or tested nothing.
     pub fn run(&self) -> Result<(bool, String), TestError> {
         let (report, text) = self.report()?;
         let outcome = report.outcome(self.require_complete);

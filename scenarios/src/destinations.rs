@@ -227,7 +227,7 @@ fn plans_in(dir: &Path, depth: u32) -> Vec<PathBuf> {
     listing.plans
 }
 
-fn is_same_file(one: &Path, other: &Path) -> bool {
+pub fn is_same_file(one: &Path, other: &Path) -> bool {
     let identity = |path: &Path| fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
     identity(one).is_some_and(|one| Some(one) == identity(other))
 }
@@ -239,14 +239,30 @@ fn is_same_place(one: &Path, other: &Path) -> bool {
 
 /// Whether the file is empty, or begins like an output of `test`, `record` or `log`.
 fn is_disposable(path: &Path, report_start: Option<&str>) -> bool {
+    let Some(head) = head_of(path) else {
+        return false;
+    };
+    head.is_empty()
+        || head.starts_with(recording::FORMAT.as_bytes())
+        || report_start.is_some_and(|start| squeezed(&head).starts_with(start))
+        || has_report_markup(path)
+}
+
+/// Whether the file is one of our JUnit or HTML reports.
+pub fn has_report_markup(path: &Path) -> bool {
+    let head = squeezed(&head_of(path).unwrap_or_default());
+    head.starts_with("<?xml") && head.contains(crate::junit::ROOT)
+        || head.starts_with("<!doctypehtml") && head.contains("</svg>afterimage</span>")
+}
+
+fn head_of(path: &Path) -> Option<Vec<u8>> {
     let mut head = Vec::new();
     let read = File::open(path).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head));
-    let is_recording = head.starts_with(recording::FORMAT.as_bytes());
-    head.retain(|byte| !byte.is_ascii_whitespace());
-    let head = String::from_utf8_lossy(&head).to_lowercase();
-    matches!(read, Ok(0))
-        || is_recording
-        || head.starts_with("<?xml") && head.contains(crate::junit::ROOT)
-        || report_start.is_some_and(|start| head.starts_with(start))
-        || head.starts_with("<!doctypehtml") && head.contains("</svg>afterimage</span>")
+    read.ok().map(|_| head)
+}
+
+/// In lower case, and without white space.
+fn squeezed(text: &[u8]) -> String {
+    let text = String::from_utf8_lossy(text).to_lowercase();
+    text.replace(|letter: char| letter.is_ascii_whitespace(), "")
 }

@@ -11,6 +11,7 @@ mod cluster;
 mod compose;
 mod destinations;
 mod diagnostics;
+mod earlier_reports;
 mod error;
 mod explore;
 mod files;
@@ -70,10 +71,12 @@ pub fn main_of<M: Member>() -> ExitCode {
 /// fault took effect or a run was nondeterministic; 130 after Ctrl-C, and 143 after SIGTERM.
 pub fn main() -> ExitCode {
     let args: Vec<_> = std::env::args_os().collect();
+    let parsed = cli::parse(args.clone());
+    earlier_reports::withdraw(&args, &parsed);
     // The OpenRaft scenario is a separate program, which gets the same arguments.
     let done = match openraft::is_requested(&args) {
         Ok(true) => openraft::hand_over(&args[1..]),
-        Ok(false) => match cli::parse(args) {
+        Ok(false) => match parsed {
             Ok(command) => {
                 diagnostics::install().and_then(|()| ThreadRefused::caught(|| dispatch(command))?)
             }

@@ -3,8 +3,10 @@
 //! 1 a bug was found, 2 an error, 3 inconclusive, 130 interrupted.
 #![allow(clippy::disallowed_methods)] // Real programs, real files.
 
+mod blind;
 mod diagnoses;
 mod disks;
+mod earlier_reports;
 mod fault_fixes;
 mod faults;
 mod fixes;
@@ -218,7 +220,7 @@ fn ctrl_c_does_not_kill_the_server_and_leaves_a_report() {
                     { read -r _ < now; kill -INT 0; echo > sent; } > /dev/null 2>&1 &\nexec \"$@\"\n";
     shell.script("terminal", terminal);
     let stopped = shell.run_expecting(
-        "setsid -w ./terminal afterimage test --jobs 1 --allow-write . --server ./serve -- ./save : :",
+        "setsid -w ./terminal afterimage test --jobs 1 --allow-write . --integrity --server ./serve -- ./save : :",
         130,
     );
     let printed = String::from_utf8_lossy(&stopped.stdout);
@@ -302,7 +304,7 @@ fn a_recording_with_a_dangling_reference_is_refused() {
 fn a_program_finds_its_directory_in_pwd() {
     require!(recorder());
     let program = r#"awk 'BEGIN { print 1 > (ENVIRON["PWD"] "/a") }'"#;
-    Shell::new().test("", program, 0);
+    Shell::new().test("--integrity", program, 0);
 }
 
 #[test]
@@ -435,8 +437,8 @@ fn a_program_is_killed_at_an_operation() {
 fn each_error_is_explained_in_one_line() {
     require!(recorder());
     let shell = Shell::new();
-    // Checks that fail only once: on call 2, a trial without a crash, or on call 5, in the search.
-    for call in ["2", "5"] {
+    // Checks that fail only once: on call 2, a trial without a crash, or on call 8, in the search.
+    for call in ["2", "8"] {
         let text = format!("echo >> $0.calls\n[ $(wc -l < $0.calls) -ne {call} ]\n");
         shell.script(&format!("flaky{call}"), &format!("#!/bin/sh\n{text}"));
     }
@@ -458,7 +460,7 @@ fn each_error_is_explained_in_one_line() {
         2,
         "fails on the files as the program left them",
     );
-    for call in ["2", "5"] {
+    for call in ["2", "8"] {
         let line = format!("test --jobs 1 --allow-write . --check ./flaky{call} -- ./save : :");
         check(&line, 3, "differ from run to run");
     }

@@ -41,7 +41,7 @@ fn a_history_is_checked() {
         .spawn()
         .expect("it starts");
     let mut stdin = piped.stdin.take().expect("piped");
-    std::io::Write::write_all(&mut stdin, write(1).as_bytes()).expect("taken");
+    std::io::Write::write_all(&mut stdin, (write(1) + &read(1)).as_bytes()).expect("taken");
     drop(stdin);
     assert_eq!(piped.wait().expect("it ends").code(), Some(0));
 }

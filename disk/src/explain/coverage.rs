@@ -6,8 +6,17 @@ use std::ops::Range;
 use rangemap::RangeSet;
 use serde::{Deserialize, Serialize};
 
+/// What a gap in a search means for its verdict.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum GapClass {
+    /// A loss could not have been seen, however long the search ran. The test does not pass.
+    Blind,
+    /// A budget has ended, or chance has chosen the cases. The test passes, unless it must be complete.
+    Sampled,
+}
+
 /// What a search has tested, on the chosen profile.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct Coverage {
@@ -20,11 +29,29 @@ pub struct Coverage {
     pub power_cut_states: u64,
     /// Which states of the level were not checked, and why.
     pub left_out: Vec<String>,
-    /// The same for the passes that go beyond the level or the profile: two losses at once, and
+    /// The entries of `left_out` that are [blind](GapClass::Blind); the others are sampled. `None`
+    /// in a report of version 0.1, which has no classes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub blind: Option<Vec<String>>,
+    /// Like `left_out`, for the passes that go beyond the level or the profile: two losses at once, and
     /// what only POSIX permits. A search is complete without them.
     pub extras_left_out: Vec<String>,
     /// The tested acknowledgements, counted from 0. Several shards may test the same one.
     tested_ranges: Vec<Range<u64>>,
+}
+
+impl Default for Coverage {
+    fn default() -> Self {
+        Coverage {
+            acknowledgements: 0,
+            acknowledgements_tested: 0,
+            power_cut_states: 0,
+            left_out: Vec::new(),
+            blind: Some(Vec::new()),
+            extras_left_out: Vec::new(),
+            tested_ranges: Vec::new(),
+        }
+    }
 }
 
 impl Coverage {
@@ -52,8 +79,20 @@ impl Coverage {
     }
 
     /// Notes that something was not searched, which makes the search incomplete.
-    pub fn leave_out(&mut self, what: impl Into<String>) {
-        add_new(&mut self.left_out, &[what.into()]);
+    pub fn leave_out(&mut self, class: GapClass, what: impl Into<String>) {
+        let what = [what.into()];
+        add_new(&mut self.left_out, &what);
+        if class == GapClass::Blind {
+            add_new(self.blind.get_or_insert_default(), &what);
+        }
+    }
+
+    /// Each entry of `left_out` with its class. An entry without a class counts as blind.
+    pub fn gaps(&self) -> impl Iterator<Item = (GapClass, &String)> {
+        self.left_out.iter().map(|what| match &self.blind {
+            Some(blind) if !blind.contains(what) => (GapClass::Sampled, what),
+            _ => (GapClass::Blind, what),
+        })
     }
 
     /// Adds the coverage of another shard of the same search.
@@ -61,7 +100,10 @@ impl Coverage {
         self.acknowledgements = self.acknowledgements.max(other.acknowledgements);
         self.power_cut_states = self.power_cut_states.saturating_add(other.power_cut_states);
         self.add_tested(other.tested_ranges.iter().cloned());
-        add_new(&mut self.left_out, &other.left_out);
+        self.blind.get_or_insert_with(|| self.left_out.clone());
+        for (class, what) in other.gaps() {
+            self.leave_out(class, what);
+        }
         add_new(&mut self.extras_left_out, &other.extras_left_out);
     }
 

@@ -95,7 +95,7 @@ use crate::shard::Shard;
 
 pub use checker::{CheckError, CheckRequest, SearchError, StateChecker, Verdict};
 pub use checkpoint::Checkpoint;
-pub use coverage::Coverage;
+pub use coverage::{Coverage, GapClass};
 pub use crash::{Crash, Effect};
 pub use damage::Loss;
 pub use finding::{Finding, Kind, Missing};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::checker::{Infallible, SearchError, StateChecker};
 use super::checkpoint::Checkpoint;
-use super::coverage::Coverage;
+use super::coverage::{Coverage, GapClass};
 use super::events::Events;
 use super::run::{Run, Searched};
 use super::tally::Tally;
@@ -71,7 +71,9 @@ pub fn resume_search(
     let unread = verify_bytes(recording).err().map(SearchError::Play);
     outcome.error = unread.or(outcome.error).or(error.map(SearchError::Check));
     if outcome.error.is_some() {
-        outcome.coverage.leave_out("all that came after an error");
+        outcome
+            .coverage
+            .leave_out(GapClass::Blind, "all that came after an error");
         outcome.explained.complete = false;
     }
     outcome

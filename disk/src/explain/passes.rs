@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::coverage::Coverage;
+use super::coverage::{Coverage, GapClass};
 use super::states::Cap;
 use super::{Options, Pass, Strategy};
 use crate::choices::Level;
@@ -96,7 +96,10 @@ impl PassLog {
             } else {
                 "throughout".to_owned()
             };
-            coverage.leave_out(format!("crash states {part} the run: {why}"));
+            coverage.leave_out(
+                GapClass::Sampled,
+                format!("crash states {part} the run: {why}"),
+            );
         }
         if self.caps(profile, Strategy::Pairs).is_none() {
             coverage.extras_left_out.push(format!("{PAIRS}: {why}"));

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 
 use super::cause::{Cause, Reason, needs_on};
-use super::coverage::Coverage;
+use super::coverage::{Coverage, GapClass};
 use super::crash::{FailedState, StateKey};
 use super::diagnosis::diagnose;
 use super::events::Events;
@@ -379,10 +379,13 @@ impl<'a> Run<'a> {
         };
         let mut coverage = self.log.left_out(self.options, self.events.len(), &why);
         if !self.verdicts.intermittent().is_empty() {
-            coverage.leave_out("smaller losses after which the check failed only sometimes");
+            coverage.leave_out(GapClass::Blind, "smaller losses after which the check failed only sometimes; make the check deterministic");
         }
         if self.unproved().is_some() {
-            coverage.leave_out(format!("the search with the missing syncs added: {why}"));
+            coverage.leave_out(
+                GapClass::Sampled,
+                format!("the search with the missing syncs added: {why}"),
+            );
         }
         coverage
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::coverage::Coverage;
+use super::coverage::{Coverage, GapClass};
 use super::crash::{Crash, StateKey};
 use super::lineup::Candidate;
 use super::setup::Suppression;
@@ -49,13 +49,17 @@ impl Tally {
         coverage.power_cut_states = self.power_cuts.len() as u64;
         if self.has_undecided {
             coverage.leave_out(
+                GapClass::Blind,
                 "crashes while the files are first written: the check fails on them, but also on \
                  the files from before the start; make it accept those",
             );
         }
         if self.passed.len() > self.sound.len() {
             let max = self.sound.len();
-            coverage.leave_out(format!("second crashes after all but {max} states"));
+            coverage.leave_out(
+                GapClass::Sampled,
+                format!("second crashes after all but {max} states"),
+            );
         }
         (coverage, self.sound, self.suppressed.len() as u64)
     }

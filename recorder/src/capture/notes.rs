@@ -79,6 +79,19 @@ impl Note {
         }
     }
 
+    /// What the user can do about a note that [hides states](Self::hides_states).
+    pub fn remedy(self) -> &'static str {
+        use Note::*;
+        match self {
+            LateMap | UnknownRange => "use --recorder ptrace",
+            LargeMap => "use --recorder fuse",
+            OrderedBatch | Uncollected | UnseenCompletion => {
+                "use --recorder ptrace, which makes the program fall back to ordinary calls"
+            }
+            _ => "keep the program's files and temporary files in the recorded directory",
+        }
+    }
+
     /// Whether ordinary runs have it, so that only a verbose report shows it.
     pub fn is_routine(self) -> bool {
         matches!(

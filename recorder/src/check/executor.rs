@@ -121,13 +121,27 @@ impl<'a> Executor<'a> {
         }
     }
 
+    /// Whether the check is shown to accept files that it should reject. A check may wait for data
+    /// that never comes, so it gets only a part of the search's time.
+    pub fn accepts(&self, disk: &SimFs, acknowledged: usize) -> Result<bool, Trouble> {
+        if self.explore.integrity || !self.budget.has_time() {
+            return Ok(false);
+        }
+        let limit = self.explore.check_limit.min(self.explore.time / 4);
+        let entries = tmpdir::visible_entries(disk);
+        let (seen, _) =
+            self.with_slot(|slot| self.files.run(slot, disk, &entries, acknowledged, limit))?;
+        Ok(seen.verdict.is_ok())
+    }
+
     /// After the search: whether the verdicts do not seem to depend on the files.
     pub fn ignores_files(&self) -> Result<bool, Trouble> {
         let is_unused = !self.files.may_use_files.load(Ordering::Relaxed);
-        if !is_unused || !self.budget.has_time() {
+        if !is_unused || self.budget.is_cancelled() {
             return Ok(is_unused);
         }
-        // inotify does not see `stat`, which is all that `test -s FILE` does.
+        // inotify does not see `stat`, which is all that `test -s FILE` does. This run
+        // decides the verdict, so it takes place even if the time is up.
         let (all, limit) = (self.files.printed.len(), self.explore.check_limit);
         let no_files = &SimFs::new(/* seed */ 1);
         let (seen, _) = self.with_slot(|slot| self.files.run(slot, no_files, &[], all, limit))?;

@@ -6,6 +6,7 @@ use afterimage_disk::explain::Finding;
 use super::executor::{Cache, Executor};
 use super::{Trouble, Verdict};
 use crate::omission::Omission;
+use crate::recording::Recording;
 
 /// Tells whether the files that a crash has left are right.
 pub(crate) trait Oracle<'a>: Send + Sync {
@@ -26,6 +27,11 @@ pub(crate) trait Oracle<'a>: Send + Sync {
     /// Before the search: refuses a check that does not work on the program's final `files`.
     /// `verdict` checks them as the search would, with `--integrity` and `--known`.
     fn begin(&self, files: &SimFs, verdict: Attempt<'_>) -> Result<(), Trouble>;
+
+    /// Before the search, which may use up the time: shows that the check would not notice a loss.
+    fn probe(&self, _recording: &Recording) -> Result<Option<Omission>, Trouble> {
+        Ok(None)
+    }
 
     /// After the search: what limits its verdict.
     fn caveats(&self, findings: &[Finding]) -> Result<Caveats, Trouble>;
@@ -57,7 +63,7 @@ pub(crate) type Attempt<'a> = &'a dyn Fn() -> Result<Verdict, Halt>;
 #[derive(Default)]
 pub(crate) struct Caveats {
     pub left_out: Vec<Omission>,
-    /// Reasons to doubt the check.
+    /// Reasons to doubt a finding. What could make a pass false is an [`Omission`].
     pub warnings: Vec<String>,
     pub notes: Vec<String>,
 }

@@ -3,9 +3,15 @@
 use afterimage_disk::disk::SimFs;
 use afterimage_disk::explain::Finding;
 
+use super::compare::replay;
 use super::executor::{Cache, Executor};
 use super::oracle::{Attempt, Caveats, Halt, Oracle};
 use super::{Check, Trouble, Verdict};
+use crate::omission::Omission;
+use crate::recording::Recording;
+
+/// The probe tries the check after so many of the first printed lines, and of the last ones.
+const PROBED_LINES_MAX: usize = 8;
 
 pub(super) struct WrittenCheck<'a> {
     pub check: &'a Check,
@@ -33,23 +39,42 @@ impl<'a> Oracle<'a> for WrittenCheck<'a> {
         }
     }
 
+    /// A check that works rejects the initial files once something is acknowledged. Several lines
+    /// are tried, because the program may delete what it has saved.
+    fn probe(&self, recording: &Recording) -> Result<Option<Omission>, Trouble> {
+        let lines = recording.printed().count();
+        if lines == 0 || matches!(self.check, Check::Restart(_)) {
+            return Ok(None);
+        }
+        let mut initial = None;
+        replay(recording, 0, |_, disk| initial = Some(disk.fork())).map_err(Trouble::Play)?;
+        let initial = initial.expect("a replay begins with the initial files");
+        let is_probed = |line: &usize| *line <= PROBED_LINES_MAX || lines - line < PROBED_LINES_MAX;
+        for acknowledged in (1..=lines).rev().filter(is_probed) {
+            if !self.executor.accepts(&initial, acknowledged)? {
+                return Ok(None);
+            }
+        }
+        Ok(Some(Omission::IgnoresAcknowledgements))
+    }
+
     fn caveats(&self, _findings: &[Finding]) -> Result<Caveats, Trouble> {
         let mut caveats = self.executor.caveats();
         let advice = match self.check {
-            Check::Restart(_) => return Ok(caveats),
+            Check::Restart(_) => {
+                caveats.left_out.push(Omission::NoCheck);
+                return Ok(caveats);
+            }
             Check::Command(_) => {
-                "DIR and ACKS are appended to the command, so in `A && B` only B gets them; \
-                 write `A \"$1\" \"$2\" && B`"
+                "It has to read DIR, its first argument. DIR and ACKS are appended to the command, \
+                 so in `A && B` only B gets them; write `A \"$1\" \"$2\" && B`"
             }
             Check::Server(_) | Check::Function(_) => {
                 "It has to read the directory that it is given"
             }
         };
         if self.executor.ignores_files()? {
-            caveats.warnings.push(format!(
-                "the check never opened anything in DIR and never failed, so this pass may mean \
-                 nothing. {advice}"
-            ));
+            caveats.left_out.push(Omission::OpensNothing { advice });
         }
         Ok(caveats)
     }

@@ -70,8 +70,10 @@ fn search(
         if !outcome.coverage.is_complete() && !baseline.budget.has_time() {
             return Err(Stop::Stopped);
         }
-        for what in outcome.coverage.left_out {
-            tally.left_out.insert(Omission::AfterFault(what));
+        for (class, what) in outcome.coverage.gaps() {
+            tally
+                .left_out
+                .insert(Omission::AfterFault(class, what.clone()));
         }
         return Ok(None);
     };

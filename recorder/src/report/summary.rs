@@ -2,17 +2,19 @@
 
 use std::time::Duration;
 
-use afterimage_disk::explain::{Kind, Proof};
+use afterimage_disk::explain::{GapClass, Kind, Proof};
 use afterimage_disk::numbers::{grouped, plural, seconds};
 
 use super::{FaultReport, Found, TestReport, by_profile, operations};
 use crate::capture::notes::Note;
 use crate::check::{Comparison, WITHOUT_NAMESPACES};
+use crate::omission::Omission;
 use crate::recording::Recording;
 
 type Remark = (&'static str, String);
 
 const NOT_TESTED: &str = "Not tested";
+const BLIND: &str = "Not tested (blind)";
 
 impl TestReport {
     /// The verdict in one line. `None` if there are failures.
@@ -29,6 +31,7 @@ impl TestReport {
             _ if self.tested_nothing() => {
                 format!("NO I/O FAULT TESTED: only power cuts were, on {on}.")
             }
+            _ if self.is_blind() => format!("BLIND: a loss on {on} could have gone unseen."),
             (false, false) => format!("INCOMPLETE: nothing found on {on}, but there are gaps."),
             (false, true) => {
                 format!("INCOMPLETE: only known failures found on {on}, but there are gaps.")
@@ -42,7 +45,7 @@ impl TestReport {
     pub fn remarks(&self) -> Vec<(&'static str, String)> {
         let mut remarks = Vec::from_iter(self.tested());
         remarks.extend(self.doubts());
-        remarks.extend(self.gaps().into_iter().map(|gap| (NOT_TESTED, gap)));
+        remarks.extend(self.gaps());
         remarks.extend(self.unchecked().map(|what| (NOT_TESTED, what.to_owned())));
         remarks.extend(self.later_saves().into_iter().map(|it| (NOT_TESTED, it)));
         remarks.extend(self.details());
@@ -61,13 +64,14 @@ impl TestReport {
             remarks.extend(no_calls.flat_map(FaultReport::remarks));
         } else if let Some(tested) = self.tested() {
             remarks.insert(0, tested);
-            gaps.extend(self.unchecked().map(str::to_owned));
-            if gaps.is_empty() {
-                gaps.extend(self.not_tried().into_iter().next());
+            let mut untested = Vec::from_iter(self.unchecked().map(str::to_owned));
+            if gaps.is_empty() && untested.is_empty() {
+                untested.extend(self.not_tried().into_iter().next());
             }
-            gaps.extend(self.later_saves());
+            untested.extend(self.later_saves());
+            gaps.extend(untested.into_iter().map(|what| (NOT_TESTED, what)));
         }
-        remarks.extend(gaps.into_iter().map(|gap| (NOT_TESTED, gap)));
+        remarks.extend(gaps);
         let is_routine = |note: &str| {
             note.starts_with(WITHOUT_NAMESPACES) || Note::decode(note).is_some_and(Note::is_routine)
         };
@@ -106,13 +110,13 @@ impl TestReport {
 
     /// Reasons not to take the verdict as it stands.
     fn doubts(&self) -> Vec<Remark> {
-        let mut doubts = Vec::from_iter(self.warnings.iter().map(|it| ("Warning", it.clone())));
+        let mut doubts = Vec::from_iter(self.warnings.iter().map(|it| ("Note", it.clone())));
         for text in &self.unmatched_known {
-            let warning = format!(
+            let note = format!(
                 "--known {text:?} matches no failure. It is looked for in the check's message, after \
                  `result:`, and not in a finding's title"
             );
-            doubts.push(("Warning", warning));
+            doubts.push(("Note", note));
         }
         if self.set_aside > 0 {
             doubts.push((KNOWN, plural(self.set_aside, "failed check")));
@@ -130,13 +134,27 @@ impl TestReport {
         doubts
     }
 
-    /// What was asked for, and left out.
-    fn gaps(&self) -> Vec<String> {
-        let unknown =
-            || vec!["unknown, because this report does not record its coverage".to_owned()];
-        self.coverage
-            .as_ref()
-            .map_or_else(unknown, |it| it.left_out.clone())
+    /// What was asked for, and left out. The blind gaps come first.
+    fn gaps(&self) -> Vec<Remark> {
+        let mut gaps = Vec::new();
+        if self.has_unknown_classes() {
+            gaps.push((GapClass::Blind, Omission::UnknownClasses.to_string()));
+        }
+        match &self.coverage {
+            Some(coverage) => {
+                gaps.extend(coverage.gaps().map(|(class, what)| (class, what.clone())))
+            }
+            None => {
+                let unknown = "unknown, because this report does not record its coverage";
+                gaps.push((GapClass::Sampled, unknown.to_owned()));
+            }
+        }
+        gaps.sort_by_key(|(class, _)| *class);
+        let remark = |(class, what)| match class {
+            GapClass::Blind => (BLIND, what),
+            GapClass::Sampled => (NOT_TESTED, what),
+        };
+        gaps.into_iter().map(remark).collect()
     }
 
     /// What the chosen kind of check can't see.
@@ -146,7 +164,10 @@ impl TestReport {
             .as_ref()
             .is_some_and(|it| it.acknowledgements == 0);
         Some(match self.comparison.as_deref() {
-            _ if self.restarts => "whether its data survives (--observe or --check)",
+            _ if self.restarts && self.integrity => {
+                "whether its data survives (--observe or --check)"
+            }
+            _ if self.restarts => return None,
             _ if self.is_old_or_new() => {
                 "new files, and whether a finished change is durable (--observe)"
             }

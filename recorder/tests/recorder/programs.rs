@@ -313,7 +313,10 @@ fn a_search_that_was_told_once_to_stop_tries_no_second_crash() {
 #[test]
 fn without_a_check_only_the_restart_is_called_sound() {
     require!(recorder());
-    let (sound, output) = Test::new(["sh", "-c", "echo 1 > a"]).run().unwrap();
+    let test = Test::new(["sh", "-c", "echo 1 > a"]);
+    let (sound, output) = test.run().unwrap();
+    assert!(!sound && output.starts_with("BLIND: "), "{output}");
+    let (sound, output) = test.integrity().run().unwrap();
     assert!(sound && output.starts_with("NOTHING FOUND on "), "{output}");
     let scope = "\nTested: that the program starts again";
     assert!(output.contains(scope), "{output}");
@@ -327,17 +330,15 @@ fn a_test_that_checked_no_power_cut_does_not_pass() {
     assert!(!passed && output.contains("NOTHING TESTED"), "{output}");
 }
 
-/// The check fails while it is recorded for the second crash, which leaves that recovery untested.
 #[test]
-fn an_incomplete_test_passes_unless_it_requires_to_be_complete() {
-    require!(fuse());
-    let test = Test::new(["touch", "a"])
-        .recorder(Backend::Fuse)
-        .depth(2)
-        .check(|dir, _| {
-            let is_recorded = dir.iter().any(|part| part == "files");
-            (!is_recorded).then_some(()).ok_or("refused".to_owned())
-        });
+fn a_sampled_test_passes_unless_it_requires_to_be_complete() {
+    require!(recorder());
+    let mut limits = afterimage_recorder::Limits::default();
+    limits.unsynced = 4096;
+    let script = "for file in a a b; do head -c 4K /dev/zero >> $file; done";
+    let test = Test::new(["sh", "-c", script])
+        .limits(limits)
+        .check_command("ls");
     let (passed, output) = test.run().unwrap();
     assert!(passed && output.starts_with("INCOMPLETE: "), "{output}");
     assert!(!test.require_complete().run().unwrap().0);
@@ -360,8 +361,9 @@ fn closures_that_want_a_private_network_take_turns() {
         .jobs(4)
         .private_network();
     let is_running = AtomicBool::new(false);
-    let test = test.check(move |_, _| {
+    let test = test.check(move |dir, _| {
         assert!(!is_running.swap(true, Ordering::SeqCst));
+        std::fs::read_dir(dir).unwrap();
         std::thread::yield_now();
         is_running.store(false, Ordering::SeqCst);
         Ok(())

@@ -59,8 +59,9 @@ pub fn check(args: &CheckArgs) -> Result<Status, Error> {
     };
 
     let operations = history.operations.len() as u64;
+    // Only an operation that has seen a value can show that a write is lost.
     let has_result = |it: &Operation| match it.ended {
-        Some((_, Done::Ok)) => true,
+        Some((_, Done::Ok)) => matches!(it.call, Call::Read { .. } | Call::Cas { .. }),
         Some((_, Done::Fail)) => args.strict_cas && matches!(it.call, Call::Cas { .. }),
         _ => false,
     };
@@ -76,7 +77,11 @@ pub fn check(args: &CheckArgs) -> Result<Status, Error> {
     if let Some(explanation) = &failure {
         print(&mut out, &input, explanation)?;
     }
-    print_notes(&mut out, &input)?;
+    print_skipped(&mut out, &input)?;
+    if failure.is_none() && !conclusive && operations > 0 {
+        let why = "no read succeeded, so a lost write would not show; end the history with reads";
+        writeln!(out, "  blind     {why}")?;
+    }
     out.flush()?;
     let json_report = JsonReport {
         linearizable: failure.is_none(),
@@ -138,7 +143,7 @@ fn check_collection(args: &CheckArgs, kind: Collection) -> Result<Status, Error>
 #[derive(Serialize)]
 struct JsonReport<'a> {
     linearizable: bool,
-    /// False if no operation has a result, so that any system would pass.
+    /// False if no operation has seen a value, so that a system that loses all writes would pass.
     conclusive: bool,
     /// The number of invocations.
     operations: u64,
@@ -206,7 +211,7 @@ fn read(path: &Path) -> Result<String, Error> {
 }
 
 /// Says what the verdict does not rest on.
-fn print_notes(out: &mut Out, input: &HistoryFile) -> Result<(), Error> {
+fn print_skipped(out: &mut Out, input: &HistoryFile) -> Result<(), Error> {
     if input.nemesis_entries > 0 {
         let events = plural(input.nemesis_entries as u64, "nemesis event");
         writeln!(out, "  skipped   {events}")?;
@@ -214,19 +219,6 @@ fn print_notes(out: &mut Out, input: &HistoryFile) -> Result<(), Error> {
     if input.other_lines > 0 {
         let lines = plural(input.other_lines as u64, "line");
         writeln!(out, "  skipped   {lines} without an operation")?;
-    }
-    let operations = &input.history.operations;
-    let has_succeeded = |it: &&Operation| matches!(it.ended, Some((_, Done::Ok)));
-    let mut succeeded = operations.iter().filter(has_succeeded).peekable();
-    if succeeded.peek().is_none() {
-        if !operations.is_empty() {
-            writeln!(out, "  note      no operation succeeded")?;
-        }
-    } else if !succeeded.any(|it| matches!(it.call, Call::Read { .. } | Call::Cas { .. })) {
-        writeln!(
-            out,
-            "  note      no read succeeded, so a lost write would not show"
-        )?;
     }
     Ok(())
 }

@@ -218,7 +218,7 @@ const OWN_STATUSES: [(&[&str], StatusMeanings); 17] = [
             (Status::Broken, "A crash state or a fault fails the check"),
             (
                 Status::Unproven,
-                "Nothing was tested, or the search is incomplete despite --require-complete",
+                "A loss could not have been seen, or the search is incomplete despite --require-complete",
             ),
         ],
     ),

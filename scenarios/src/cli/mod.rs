@@ -131,6 +131,10 @@ pub fn first_given<'a>(options: &[(&'a str, bool)]) -> Option<&'a str> {
 pub struct Stop(clap::Error);
 
 impl Stop {
+    pub fn is_mistake(&self) -> bool {
+        self.0.use_stderr()
+    }
+
     /// Prints the help, or one line that says what is wrong.
     pub fn exit(self) -> ExitCode {
         match self.0.kind() {

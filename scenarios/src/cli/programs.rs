@@ -113,7 +113,7 @@ pub struct CrashCheckArgs {
     #[command(flatten)]
     pub compare: CompareArgs,
     /// Test consistency but not durability: a state passes if the check accepts it with any
-    /// prefix of ACKS
+    /// prefix of ACKS. Without a check, only the restart is tested
     #[arg(long)]
     pub integrity: bool,
     /// Timeout of one check. A check that times out is repeated once before it counts as failed
@@ -183,7 +183,7 @@ pub struct SearchArgs {
     /// End a program's search as soon as N findings are explained [default: 40]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     pub max_findings: Option<u16>,
-    /// Exit with status 3 if nothing was found and the search is incomplete
+    /// Exit with status 3 also if the search was only a sample, for example because of --time
     #[arg(long)]
     pub require_complete: bool,
     /// Also show what only POSIX permits, and all remarks on the search of a program

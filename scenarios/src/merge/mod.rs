@@ -7,7 +7,7 @@ mod search;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use afterimage_disk::numbers::{grouped, plural};
 use afterimage_disk::shard::Shard;
@@ -27,9 +27,16 @@ use crate::out::{Out, sinks};
 use crate::status::Status;
 
 pub fn merge(args: &MergeArgs) -> Result<Status, Error> {
-    let reports = args.files.iter().map(|path| read(path));
-    let reports: Vec<Value> = reports.collect::<Result<_, _>>()?;
-    let first = reports.first().expect("clap requires at least one file");
+    let mut reports = Vec::new();
+    for path in &args.files {
+        match read(path)? {
+            Some(report) => reports.push((path, report)),
+            None => crate::out::print_error(&format!("{}: {UNFINISHED}", path.display())),
+        }
+    }
+    let Some((_, first)) = reports.first() else {
+        return Ok(Status::Unproven);
+    };
     // The JSON's shape shows its source: a search of the engine or of a program, or a campaign.
     if first.is_array() {
         merge_as::<Vec<WorkloadReport>>(args, reports, |_| None)
@@ -71,16 +78,17 @@ trait Report: Serialize + DeserializeOwned {
     fn write_junit(&self, junit: Junit, shards: &Shards, args: &MergeArgs);
 }
 
-/// `reports` are the contents of `args.files`.
 fn merge_as<R: Report>(
     args: &MergeArgs,
-    reports: Vec<Value>,
+    reports: Vec<(&PathBuf, Value)>,
     budget: fn(&R) -> Option<Budget>,
 ) -> Result<Status, Error> {
     let ([json, junit], mut out) = sinks([&args.json.path, &args.junit.path])?;
+    // Other files may stand for the same shards, but they are of an earlier run then.
+    let has_unfinished = reports.len() < args.files.len();
     let mut shards = Shards::default();
     let mut parts = Vec::new();
-    for (path, report) in args.files.iter().zip(reports) {
+    for (path, report) in reports {
         let report: R = serde_json::from_value(report).map_err(|why| not_a_shard(path, why))?;
         let shard = report.shard().filter(|shard| shard.number < shard.of);
         let shard = shard
@@ -127,15 +135,20 @@ fn merge_as<R: Report>(
             return Err(Error::in_file(path, what));
         }
     }
-    let mut merged = merged.expect("clap requires at least one file");
+    let mut merged = merged.expect("there is at least one report");
     let status = merged.conclude(&shards, args, &mut out)?;
     out.flush()?;
     json::write(json, &merged);
     if let Some(sink) = junit {
-        merged.write_junit(Junit::new(sink), &shards, args);
+        let mut junit = Junit::new(sink);
+        if has_unfinished {
+            junit.add_gap("merge", UNFINISHED);
+        }
+        merged.write_junit(junit, &shards, args);
     }
     let is_incomplete = args.require_complete && merged.is_conclusive() == Some(false);
-    if is_incomplete || shards.absent().is_some() || shards.interrupted().is_some() {
+    let lacks_shards = has_unfinished || shards.absent().is_some();
+    if is_incomplete || lacks_shards || shards.interrupted().is_some() {
         return Ok(status.or(Status::Unproven));
     }
     Ok(status)
@@ -150,13 +163,17 @@ fn largest<R>(shards: impl Iterator<Item = (R, Budget)> + Clone) -> Vec<R> {
     Vec::from_iter(by_rounds.into_iter().chain(by_time).map(|(it, _)| it))
 }
 
-fn read(path: &Path) -> Result<Value, Error> {
+/// `None` for the empty file that a shard leaves if it does not finish: see `earlier_reports`.
+fn read(path: &Path) -> Result<Option<Value>, Error> {
     crate::out::privacy::note_source(path);
-    let report =
-        serde_json::from_str(&files::read_text(path)?).map_err(|why| not_a_shard(path, why))?;
+    let text = files::read_text(path)?;
+    if text.is_empty() {
+        return Ok(None);
+    }
+    let report = serde_json::from_str(&text).map_err(|why| not_a_shard(path, why))?;
     match absurd_number("", &report) {
         Some(what) => Err(Error::in_file(path, what)),
-        None => Ok(report),
+        None => Ok(Some(report)),
     }
 }
 
@@ -181,6 +198,8 @@ fn not_a_shard(path: &Path, why: impl fmt::Display) -> Error {
         format!("not the report of a shard ({why}); write one with `--shard K/N --json FILE`");
     Error::in_file(path, what)
 }
+
+const UNFINISHED: &str = "an empty report: its shard has not finished";
 
 const ANOTHER_SEARCH: &str = "not a shard of the same run as the first file";
 

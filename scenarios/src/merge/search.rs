@@ -5,6 +5,7 @@
 use std::io::Write;
 use std::time::Duration;
 
+use afterimage_disk::explain::GapClass;
 use afterimage_disk::shard::Shard;
 use afterimage_recorder::{Outcome, TestReport};
 
@@ -103,9 +104,12 @@ impl Report for TestReport {
         (self.profile != other.profile || self.search != other.search).then_some(ANOTHER_SEARCH)
     }
 
-    /// A second run of a shard is not added, so it must not be the only one with a failure.
+    /// A second run of a shard is not added, so it must not be the only one that fails or is blind.
     fn contradicts(&self, repeated: &Self) -> bool {
-        repeated.outcome(false) == Outcome::Failed && self.outcome(false) != Outcome::Failed
+        let has_failed = |report: &Self| report.outcome(false) == Outcome::Failed;
+        // The gaps of an interrupted run are no results, and the whole run replaces it.
+        let is_blind = repeated.is_blind() && !repeated.interrupted;
+        !has_failed(self) && (has_failed(repeated) || is_blind && !self.is_blind())
     }
 
     fn add(&mut self, other: Self) {
@@ -124,7 +128,10 @@ impl Report for TestReport {
     ) -> Result<Status, Error> {
         self.shard = None;
         if let Some(absent) = shards.absent() {
-            self.leave_out(format!("the shards whose reports are absent: {absent}"));
+            self.leave_out(
+                GapClass::Blind,
+                format!("the shards whose reports are absent: {absent}"),
+            );
         }
         write!(
             out,

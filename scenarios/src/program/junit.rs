@@ -41,7 +41,7 @@ pub fn write_junit(
     }
     if report.interrupted {
         junit.add_gap(SUITE, "interrupted by a signal");
-    } else if !report.complete {
+    } else if !report.complete && !report.is_blind() {
         let what = "the search is incomplete";
         junit.add(SUITE, what, skipped(what));
     }

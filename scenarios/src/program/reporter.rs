@@ -5,6 +5,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
+use afterimage_disk::explain::GapClass;
 use afterimage_disk::lines::safe_for_logs;
 use afterimage_disk::numbers::grouped;
 use afterimage_recorder::__private::{ReplayCommand, Runner, Stage, TextOptions};
@@ -97,9 +98,10 @@ impl Reporter<'_> {
         result.report.notes.extend(self.options.note());
         result.report.interrupted = interrupt::requested();
         if result.report.interrupted {
-            result
-                .report
-                .leave_out("the rest of the search, which a signal interrupted".to_owned());
+            result.report.leave_out(
+                GapClass::Sampled,
+                "the rest of the search, which a signal interrupted",
+            );
         }
         self.save(&mut result, ensure_saved);
         faults::save(&mut result.report, &fault_runs, &args.out);

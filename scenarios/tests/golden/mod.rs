@@ -194,6 +194,11 @@ fn check_set(
                 events.now.extend(now);
                 continue;
             }
+            if name == "test-disk.json" {
+                // Its check opens nothing. That was a warning, and is now a blind gap.
+                released.retain(|fact| !fact.starts_with(".warnings[]"));
+                assert!(now.contains(".coverage.blind[]"), "{now:?}");
+            }
             if command == "run" {
                 // A seed's plan may change, and with it the invariant that a bug breaks first.
                 let is_name = |fact: &String| fact.starts_with(".failures[].invariant is ");

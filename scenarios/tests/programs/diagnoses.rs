@@ -155,14 +155,14 @@ fn a_loss_that_ext4_prevents_stays_posix_only_beside_another_finding() {
 }
 
 #[test]
-fn a_known_text_that_matches_nothing_gets_a_warning_unless_another_shard_has_a_match() {
+fn a_known_text_that_matches_nothing_is_named_unless_another_shard_has_a_match() {
     require!(recorder());
     let shell = Shell::new();
     let options = format!("{QUICK} --check ./check --known 'is empty' --known typo");
     let (text, mut report) = failure(&shell, &format!("{options} --shard 0/1 -- ./save : :"));
     assert_has(
         &text,
-        &["Warning: --known \"typo\" matches no", "!\"is empty\""],
+        &["Note: --known \"typo\" matches no", "!\"is empty\""],
     );
     assert_eq!(report["unmatched_known"], json!(["typo"]));
     for (number, unmatched) in [json!(["typo"]), json!(["is empty", "typo"])]

@@ -234,7 +234,7 @@ fn what_fails_without_the_fault_is_not_reported_again() {
     );
     // This one breaks its file whenever it is run twice.
     let program = format!("set -e; sed 's/new/newer/; s/old/new/' data > t; {PUBLISH}");
-    let report = test(&program, &options, 0);
+    let report = test(&program, &options, 3);
     assert_eq!(report["io_faults"]["suppressed"], 1);
     assert!(
         left_out(&report).contains("restarted without a fault"),
@@ -246,7 +246,7 @@ fn what_fails_without_the_fault_is_not_reported_again() {
 fn a_restart_that_always_fails_is_not_tested() {
     require!(recorder());
     let program = format!("set -e; grep -q old data; echo new > t; {PUBLISH}");
-    let report = test(&program, &format!("{REPLACES} --faults fsync"), 0);
+    let report = test(&program, &format!("{REPLACES} --faults fsync"), 3);
     assert!(left_out(&report).contains("some restarts"), "{report}");
 }
 
@@ -256,7 +256,7 @@ fn an_observer_claims_nothing_after_a_skipped_line() {
     for line in ["saved $f", "saved"] {
         let save = format!("echo 1 > .t && sync .t && mv .t $f && sync . && echo {line}");
         let program = format!("for f in a b; do {save}; done; true");
-        let report = test(&program, "--observe 'grep . * || true' --faults fsync", 0);
+        let report = test(&program, "--observe 'grep . * || true' --faults fsync", 3);
         assert!(left_out(&report).contains("skips a line"), "{report}");
     }
 }

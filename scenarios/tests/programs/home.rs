@@ -36,9 +36,9 @@ fn the_report_suggests_the_option_only_if_the_real_home_has_changed() {
     assert_has(&run(&shell, "test -- ./tool", 3), &[advice]);
     let fails = "test -- sh -c 'echo > ~/a; false'";
     assert_has(&run(&shell, fails, 2), &[advice]);
-    let passes = "test --allow-write . -- sh -c 'echo > f; echo > ~/b'";
+    let passes = "test --integrity --allow-write . -- sh -c 'echo > f; echo > ~/b'";
     assert_has(&run(&shell, passes, 0), &[advice]);
-    let elsewhere = "test --allow-write . -- sh -c \"echo > f; echo > $PWD/c\"";
+    let elsewhere = "test --integrity --allow-write . -- sh -c \"echo > f; echo > $PWD/c\"";
     assert_has(&run(&shell, elsewhere, 0), &["outside of", "!--home"]);
 }
 
@@ -56,7 +56,9 @@ fn the_program_the_setup_and_each_check_share_the_recorded_home() {
     );
     let options = format!("--home --copy $PWD/{SETTINGS} --setup 'echo > ~/.setup' --level 1");
     let observe = "--observe 'cat \"$XDG_CONFIG_HOME/tool\" ~/.setup'";
-    for check in [observe, "--check ./check", "--server ./server"] {
+    // These two look only for the old data.
+    let server = "--integrity --server ./server";
+    for check in [observe, "--integrity --check ./check", server] {
         let text = run(
             &shell,
             &format!("test {options} {check} --require-complete -- ./tool"),
@@ -64,7 +66,7 @@ fn the_program_the_setup_and_each_check_share_the_recorded_home() {
         );
         assert_has(&text, &["!outside of", "!--home"]);
     }
-    let server = format!("afterimage test {options} --server ./server -- ./tool");
+    let server = format!("afterimage test {options} {server} -- ./tool");
     shell.run_expecting(&format!("{AS_USER} AFTERIMAGE_NO_NAMESPACES=1 {server}"), 0);
     // A recording remembers its home, also for the runs with a fault.
     let record = options.replace("--level 1", "-o r.rec");

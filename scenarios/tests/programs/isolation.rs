@@ -117,7 +117,7 @@ fn what_a_check_has_mounted_is_gone_in_the_next() {
 fn no_daemon_outlives_its_check() {
     require!(recorder());
     let shell = Shell::new();
-    let daemon = "#!/bin/sh\nexec 9> lock\nflock -n 9 || { echo 'it lives'; exit 1; }\n\
+    let daemon = "#!/bin/sh\nls $1\nexec 9> lock\nflock -n 9 || { echo 'it lives'; exit 1; }\n\
                   (setsid sh -c 'echo > started; tail -f /dev/null & wait' &)\n\
                   read -r _ < started\n[ -z \"$THEN\" ] || eval \"$THEN\"\n";
     shell.script("daemon", daemon);
@@ -154,8 +154,8 @@ fn checks_of_different_jobs_have_different_process_ids() {
     require!(recorder());
     let shell = Shell::new();
     shell.test(
-        "--jobs 2 --allow-write . --check 'mkdir tmp.$$ #'",
-        "./save : :",
+        "--jobs 2 --allow-write . --check 'mkdir tmp.$$ && ./check'",
+        "./save sync sync",
         0,
     );
 }
@@ -206,10 +206,10 @@ fn checks_with_the_same_address_run_one_at_a_time() {
     require!(namespaces());
     require!(program("python3"));
     let shell = Shell::new();
-    let serve = "#!/bin/sh\nexec python3 -IS -c 'import sys, _socket as socket\n\
+    let serve = "#!/bin/sh\nexec python3 -IS -c 'import os, sys, _socket as socket\n\
                  server = socket.socket(socket.AF_UNIX)\n\
                  server.bind(\"\\0\" + sys.argv[1])\nserver.listen()\n\
-                 for line in sys.stdin: print(\"ok\", flush=True)' \"$PWD$1\"\n";
+                 for line in sys.stdin: os.listdir(line.split()[0]); print(\"ok\", flush=True)' \"$PWD$1\"\n";
     shell.script("serve", serve);
     let test = |options: &str| notes(&shell.test(&format!("--jobs 2 {options}"), "touch a b", 0));
     let fixed = test("--server ./serve");

@@ -196,15 +196,11 @@ fn no_run_after_a_crash_changes_the_real_home() {
     for (shell, options) in [
         (&in_program, "--copy log --observe ./show"),
         (&in_program, "--copy log --observe ./show --recorder ptrace"),
-        (&in_program, "--setup 'touch log'"),
+        (&in_program, "--setup 'touch log' --integrity"),
         (&in_program, "--copy log --faults eio@rename1"),
         (&in_observer, "--copy log --observe ./show --no-later-saves"),
     ] {
-        let text = in_home(
-            shell,
-            &format!("{options} --require-complete -- ./program"),
-            3,
-        );
+        let text = in_home(shell, &format!("{options} -- ./program"), 3);
         assert_has(&text, &named);
         let kept = shell.run_expecting("cat home/rescued", 0);
         assert_eq!(kept.stdout, b"precious\n");
@@ -212,7 +208,7 @@ fn no_run_after_a_crash_changes_the_real_home() {
     let own_home = "--copy log --home --observe ./show -- ./program";
     assert_has(&in_home(&in_program, own_home, 0), &["!rescued"]);
     // A refused change of an original makes the restart fail, which is not the program's fault.
-    let copied = "--copy log --copy home/rescued --observe ./show --require-complete -- ./program";
+    let copied = "--copy log --copy home/rescued --observe ./show -- ./program";
     let text = in_home(&in_program, copied, 3);
     assert_has(&text, &["tried to change", "home/rescued"]);
     let kept = in_program.run_expecting("cat home/rescued", 0);

@@ -142,7 +142,7 @@ fn times_and_a_record_of_the_recovery_are_no_loss() {
     let (text, _) = test(&sealing, OBSERVE, 3);
     assert_has(
         &text,
-        &["Not tested: saving after some interrupted appends"],
+        &["Not tested (blind): saving after some interrupted appends"],
     );
 }
 

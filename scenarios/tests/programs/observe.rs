@@ -164,14 +164,24 @@ fn a_pass_says_what_the_observer_could_not_show() {
     require!(recorder());
     let shell = Shell::new();
     let options = "--setup 'echo 0 > f' --observe 'cat f'";
-    let constant = observe(&shell, options, "echo 1 > other; echo 1", 0);
-    assert!(constant["warnings"].to_string().contains("prints the same"));
-    let early = observe(&shell, options, "echo 1; save 1; echo 2; save 2", 0);
+    let constant = observe(&shell, options, "echo 1 > other; echo 1", 3);
+    assert!(
+        constant["coverage"]["blind"]
+            .to_string()
+            .contains("prints the same")
+    );
+    observe(
+        &shell,
+        &format!("{options} --integrity"),
+        "echo 1 > other; echo 1",
+        0,
+    );
+    let early = observe(&shell, options, "echo 1; save 1; echo 2; save 2", 3);
     let left_out = early["coverage"]["left_out"].to_string();
     assert!(left_out.contains("before it saves"), "{early}");
     let batch = observe(&shell, options, "echo 1; save 2; echo 2", 0);
     assert_eq!(batch["complete"], true);
-    assert!(batch["warnings"].to_string().contains("1 of 2"), "{batch}");
+    assert!(batch["notes"].to_string().contains("1 of 2"), "{batch}");
     observe(&shell, options, "echo 1 > new; mv new f", 1);
     observe(&shell, options, "echo 1 > new; sync new; mv new f", 0);
     let output = shell.run_expecting(&format!("afterimage test {options} -- ./program"), 0);
@@ -183,7 +193,7 @@ fn the_observer_is_the_recovery_that_a_second_crash_interrupts() {
     require!(recorder());
     let shell = Shell::new();
     let options = "--setup 'echo 0 > old' --observe './dump | sort' --depth 2 --level 1";
-    let script = "echo 1 > other; sync other .; echo 1";
+    let script = "echo 1 > other; sync other .";
     for (sync, status) in [(":", 1), ("sync", 0)] {
         let upgrade = format!("if [ -e old ]; then cat old > f; {sync} f .; rm old; fi");
         shell.script("dump", &format!("#!/bin/sh\n{upgrade}\ncat f\n"));
@@ -269,6 +279,9 @@ fn the_reader_of_a_cache_finds_a_damaged_entry() {
     let shell = Shell::new();
     let options = "--observe '[ -e f ] || echo 1 > f; cat f' --level 1";
     observe(&shell, options, "echo 1 > n; mv n f", 1);
-    let safe = observe(&shell, options, "save 1", 0);
+    let safe = observe(&shell, options, "save 1", 3);
     assert!(safe["coverage"].to_string().contains("only damaged files"));
+    let options = format!("{options} --integrity");
+    observe(&shell, &options, "echo 1 > n; mv n f", 1);
+    observe(&shell, &options, "save 1", 0);
 }

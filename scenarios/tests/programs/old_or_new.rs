@@ -158,7 +158,9 @@ fn what_cannot_be_compared_neither_passes_nor_fails() {
         assert!(text.contains(why) && text.contains("--observe"), "{text}");
     }
     let both = "echo 3 >> b; echo 1 > n; sync n; mv n a";
-    assert!(left_out(both, 0).contains("b: only appended"));
+    assert!(left_out(both, 3).contains("b: only appended"));
+    let ignoring_b = "--setup 'echo 0 > a; echo 0 > b' --old-or-new --caches b";
+    Shell::new().test(ignoring_b, &format!("sh -c '{both}'"), 0);
     let empty = "--setup ': > log' --old-or-new";
     Shell::new().test(empty, "sh -c 'echo 1 >> log; echo 2 >> log'", 3);
 }
@@ -305,14 +307,12 @@ fn a_test_with_a_copy_needs_no_check() {
         Outcome::Failed
     );
     // A check takes the place of the default, in either order.
-    assert_eq!(
-        outcome(sed().copy(&file).check(|_, _| Ok(()))),
-        Outcome::Passed
-    );
-    assert_eq!(
-        outcome(sed().check(|_, _| Ok(())).copy(&file)),
-        Outcome::Passed
-    );
+    let exists = |dir: &std::path::Path, _: &[String]| {
+        let read = std::fs::read(dir.join("save"));
+        read.map(drop).map_err(|error| error.to_string())
+    };
+    assert_eq!(outcome(sed().copy(&file).check(exists)), Outcome::Passed);
+    assert_eq!(outcome(sed().check(exists).copy(&file)), Outcome::Passed);
 }
 
 #[test]

@@ -37,7 +37,7 @@ fn every_way_to_change_an_original_is_refused() {
     shell.script("tool", script);
     for recorder in recorders() {
         let options = format!("--recorder {recorder} --copy data --observe 'cat data/f'");
-        let report = shell.test(&options, "sh tool", 0);
+        let report = shell.test(&options, "sh tool", 3);
         assert!(report["notes"].to_string().contains(REFUSED), "{report}");
         assert_eq!(report["complete"], false);
         let setup = "--copy data --setup \"rm $PWD/data/f\" -- true";
@@ -113,7 +113,11 @@ fn a_file_with_the_name_of_a_tested_one_is_an_original() {
     let escaped = "sh -c 'echo {{}} > f; test $(wc -c < f) = 3'";
     shell.test(&format!("{setup} --old-or-new"), escaped, 1);
     // The check is a restart.
-    shell.test(&format!("{setup} --level 1"), "perl -i -pes/p/x/ f", 0);
+    shell.test(
+        &format!("{setup} --level 1 --integrity"),
+        "perl -i -pes/p/x/ f",
+        0,
+    );
     assert_eq!(fs::read(shell.path().join("f")).unwrap(), b"precious\n");
 }
 
@@ -123,7 +127,7 @@ fn changes_elsewhere_are_named() {
     let shell = Shell::new();
     let script = "sh -c 'cd $0; echo $$ > t; mv t saved; echo > gone; rm gone; cd -; $1' $PWD";
     for recorder in recorders() {
-        let options = format!("--recorder {recorder} --level 1 --allow-write .");
+        let options = format!("--recorder {recorder} --level 1 --integrity --allow-write .");
         let notes = shell.test(&options, &format!("{script} 'touch f'"), 0)["notes"].to_string();
         assert!(
             notes.contains("not tested") && notes.contains("/saved\""),
@@ -142,7 +146,7 @@ fn the_directory_looks_like_ext4_and_a_refused_rename_is_explained() {
     let script = "sh -ec '[ $(stat -f -c %t .) = ef53 ]; ! stat -f none || exit 1
         [ $(stat -f -c %T /proc) = proc ]; echo 1 > $0/t; mv $0/t f' $PWD";
     for recorder in recorders() {
-        let report = shell.test(&format!("--recorder {recorder} --check true"), script, 0);
+        let report = shell.test(&format!("--recorder {recorder} --check ls"), script, 3);
         assert!(report["notes"].to_string().contains("EXDEV"), "{report}");
         assert_eq!(report["complete"], false);
     }

@@ -183,7 +183,10 @@ fn a_failing_observer_is_quoted_from_either_stream() {
 fn no_gap_is_folded_away() {
     require!(recorder());
     let text = report("--copy . --faults full", "echo 2 >> g; date +%N > f");
-    assert_has(&text, &["g: only appended", "Not tested: all I/O faults"]);
+    assert_has(
+        &text,
+        &["g: only appended", "Not tested (blind): all I/O faults"],
+    );
     let text = report("--copy . --faults fsync", "echo 2 > f");
     assert_has(&text, &["no call was there to fail"]);
 }

@@ -23,7 +23,10 @@ fn test(variables: &[(&str, &str)], options: &[&str]) -> (Output, String) {
 fn the_option_beats_the_variable_and_the_report_names_the_back_end() {
     require!(ptrace());
     let variables = [("AFTERIMAGE_RECORDER", "fuse"), ("AFTERIMAGE_LOG", "trace")];
-    let (output, text) = test(&variables, &["--recorder=ptrace", "--verbose"]);
+    let (output, text) = test(
+        &variables,
+        &["--recorder=ptrace", "--verbose", "--integrity"],
+    );
     assert!(
         output.status.success() && text.contains("recorded with ptrace"),
         "{text}"

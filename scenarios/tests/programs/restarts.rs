@@ -112,7 +112,7 @@ fn a_lock_that_a_kill_leaves_too_excuses_nothing() {
     let program = format!("mkdir lock || busy=1; {saves}; [ $busy ] || rmdir lock");
     let shell = shell("cat log", &program);
     let (text, _) = test(&shell, &format!("{OBSERVE} --faults eio@rename2"), 3);
-    assert_has(&text, &["Not tested: what some restarts"]);
+    assert_has(&text, &["Not tested (blind): what some restarts"]);
     let first = format!("{OBSERVE} --faults eio@rename1");
     test(&shell, &first, 1);
     test(&shell, &format!("{first} --known 'output lacks'"), 0);
@@ -187,7 +187,7 @@ fn a_restart_that_only_differs_is_named_as_untested() {
     ] {
         let shell = shell("cat log", &program);
         let (text, _) = test(&shell, &format!("{OBSERVE} --faults {fault}"), 3);
-        assert_has(&text, &["Not tested: what some restarts"]);
+        assert_has(&text, &["Not tested (blind): what some restarts"]);
         let (text, _) = test(&shell, &format!("--faults {fault}"), 0);
         assert_has(
             &text,

@@ -79,7 +79,8 @@ fn a_program_that_fails_on_exdev_is_recorded_and_restarted() {
     require!(program("perl"));
     let program = "perl -MFile::Temp -e '$t = File::Temp->newdir; rename $t, q(d) or die $!'";
     for recorder in recorders() {
-        let arguments = format!("--recorder {recorder} --require-complete -- {program}");
+        let arguments =
+            format!("--recorder {recorder} --require-complete --integrity -- {program}");
         for before in ["", "unset TMPDIR; AFTERIMAGE_NO_NAMESPACES=1"] {
             let report = test(&shell(), before, &arguments, 0);
             assert_eq!(report["warnings"], serde_json::json!([]));
@@ -118,7 +119,7 @@ fn a_program_does_not_run_below_a_temporary_directory() {
     let shell = shell();
     let script = "case $(pwd -P) in /tmp/* | ${TMPDIR:-/tmp}/*) exit 1;; esac; touch g";
     for recorder in recorders() {
-        let arguments = format!("--recorder {recorder} --check true -- sh -c '{script}'");
+        let arguments = format!("--recorder {recorder} --integrity -- sh -c '{script}'");
         for before in ["", "unset TMPDIR;"] {
             test(&shell, before, &arguments, 0);
         }

@@ -67,7 +67,7 @@ fn a_search_that_tested_nothing_does_not_pass() {
 
 /// The check fails while it is recorded for the second crash, which leaves that recovery untested.
 #[test]
-fn an_incomplete_search_passes_unless_a_complete_one_is_required() {
+fn a_recovery_that_cannot_be_recorded_is_a_blind_gap() {
     require!(recorder());
     let shell = Shell::for_one_file();
     let picky = "#!/bin/sh\ncase $LD_PRELOAD in */preload.so*) exit 1; esac\nexec ./has-a \"$@\"\n";
@@ -75,13 +75,12 @@ fn an_incomplete_search_passes_unless_a_complete_one_is_required() {
     shell.run_expecting(&format!("afterimage record -o a.rec -- {SAFE}"), 0);
     let explore = "afterimage explore a.rec --depth 2 --check ./picky --shard 0/1 --json 0.json";
     for line in [explore, "afterimage merge 0.json"] {
-        let text = shell.text(line, 0);
-        assert!(text.starts_with("INCOMPLETE: nothing found on "), "{text}");
+        let text = shell.text(line, 3);
+        assert!(text.starts_with("BLIND: "), "{text}");
         assert!(
-            text.contains("\nNot tested: the rest of some recov"),
+            text.contains("\nNot tested (blind): the rest of some recov"),
             "{text}"
         );
-        shell.run_expecting(&format!("{line} --require-complete"), 3);
     }
 }
 
@@ -180,11 +179,15 @@ fn no_check_starts_after_the_time_limit() {
 }
 
 #[test]
-fn a_check_that_ignores_the_directory_gets_a_warning() {
+fn a_check_that_ignores_the_directory_is_blind() {
     require!(recorder());
     let shell = Shell::for_one_file();
-    let ignores = shell.test("--check './has-a && echo fine'", UNSAFE, 0);
-    assert!(ignores["warnings"].to_string().contains("never opened"));
+    let ignores = shell.test("--check './has-a && echo fine'", UNSAFE, 3);
+    assert!(
+        ignores["coverage"]["blind"]
+            .to_string()
+            .contains("never opened")
+    );
     // These open no file: one uses `stat`, and the other lists the directory.
     for check in [r#"test -s "$1/a" #"#, r#"ls "$1" #"#] {
         let report = shell.test(
@@ -192,7 +195,7 @@ fn a_check_that_ignores_the_directory_gets_a_warning() {
             "touch b",
             0,
         );
-        assert_eq!(report["warnings"], json!([]), "{check}");
+        assert_eq!(report["complete"], true, "{check}");
     }
 }
 
@@ -211,18 +214,18 @@ fn only_the_command_of_an_own_unchanged_recording_is_run() {
     save_edited("command.rec", &|it| it.command[2].insert_str(0, &touch));
     save_edited("files.rec", &|it| it.data[0] = b'D');
     shell.run_expecting("cp own.rec copy.rec", 0);
-    shell.run_expecting("afterimage explore copy.rec", 0);
+    shell.run_expecting("afterimage explore copy.rec --integrity", 0);
     shell.refuses("explore command.rec", 2, "/ran; echo data > a'");
     shell.refuses("explore files.rec", 2, "--trust-recording");
     let other_user = "XDG_STATE_HOME=$PWD/other afterimage explore own.rec";
     shell.run_expecting(other_user, 2);
     shell.run_expecting(
-        "afterimage explore command.rec --allow-write . --check true",
+        "afterimage explore command.rec --allow-write . --check ls",
         0,
     );
     assert!(!shell.path().join("ran").exists());
     shell.run_expecting(
-        "afterimage explore command.rec --trust-recording --allow-write .",
+        "afterimage explore command.rec --allow-write . --integrity --trust-recording",
         0,
     );
     assert!(shell.path().join("ran").exists());
@@ -272,9 +275,12 @@ fn the_text_of_a_program_stays_text() {
 fn the_largest_durations_are_no_limit() {
     require!(recorder());
     let shell = Shell::new();
-    shell.script("serve", "#!/bin/sh\nwhile read -r _; do echo ok; done\n");
+    shell.script(
+        "serve",
+        "#!/bin/sh\nwhile read -r dir _; do ls $dir >&2; echo ok; done\n",
+    );
     let limits = format!("--check-limit {0}s --time {0}s --depth 2", u64::MAX);
-    for check in ["--check true", "--server ./serve"] {
+    for check in ["--check ls", "--server ./serve"] {
         shell.test(&format!("{limits} {check}"), "touch a", 0);
     }
 }

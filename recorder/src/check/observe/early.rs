@@ -25,7 +25,8 @@ pub fn late_data(observer: &Observer<'_>) -> Option<Omission> {
     };
     let (at_last, at_end) = (last.seen.get()?, end.seen.get()?);
     if at_last == at_end {
-        return has_overdue_line(observer).then_some(Omission::SavesAfterLine);
+        let is_early = has_overdue_line(observer) || is_one_line_ahead(observer);
+        return is_early.then_some(Omission::SavesAfterLine);
     }
     if start.seen.get()? == observer.marks[1].seen.get()? {
         return Some(Omission::PrintsEarly);
@@ -44,7 +45,7 @@ fn has_overdue_line(observer: &Observer<'_>) -> bool {
         let (Some(before), Some(after)) = (marks[0].seen.get(), marks[1].seen.get()) else {
             continue;
         };
-        let kind = line.replace(char::is_numeric, "");
+        let kind = kind_of(line);
         if before == after {
             idle_kind = idle_kind.or(saving_kinds.get(&kind).cloned());
             continue;
@@ -57,4 +58,27 @@ fn has_overdue_line(observer: &Observer<'_>) -> bool {
         saving_kinds.insert(kind);
     }
     false
+}
+
+/// Whether each save shows only at the line after its own, as in `saved 1`, `saved 2`, `done`: the
+/// first line of a kind adds nothing, the second does, and so does the line that follows the last.
+fn is_one_line_ahead(observer: &Observer<'_>) -> bool {
+    let kinds = Vec::from_iter(observer.recording.printed().map(kind_of));
+    let adds_data = |line: usize| {
+        let before = observer.marks[line].seen.get()?;
+        Some(before != observer.marks[line + 1].seen.get()?)
+    };
+    let mut first = 0;
+    kinds.chunk_by(|one, next| one == next).any(|alike| {
+        let (start, next) = (first, first + alike.len());
+        first = next;
+        alike.len() > 1
+            && next < kinds.len()
+            && [start, start + 1, next].map(adds_data) == [Some(false), Some(true), Some(true)]
+    })
+}
+
+/// Lines that differ only in their numbers are of one kind.
+fn kind_of(line: &str) -> String {
+    line.replace(char::is_numeric, "")
 }

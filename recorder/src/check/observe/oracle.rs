@@ -96,7 +96,13 @@ impl<'a> Oracle<'a> for Observing<'a> {
         let mut caveats = self.executor.caveats();
         caveats.left_out.extend(lock(&self.doubts).iter().cloned());
         caveats.left_out.extend(late_data(&self.observer));
-        caveats.warnings.extend(self.warnings(findings)?);
+        caveats.left_out.extend(self.lines_without_data());
+        if !self.observer.accepts_in_between && self.has_kill_in_between(findings)? {
+            let hint = "a kill leaves a state that the program passes through between two \
+                acknowledgements. If it makes several commits per printed line, or prints its lines \
+                late, print a line right after each commit, or accept such states with --in-between";
+            caveats.warnings.push(hint.to_owned());
+        }
         Ok(caveats)
     }
 
@@ -243,26 +249,14 @@ impl<'a> Observing<'a> {
         Err(self.refusal(why).into())
     }
 
-    fn warnings(&self, findings: &[Finding]) -> Result<Vec<String>, Trouble> {
-        let mut warnings = Vec::new();
-        if !self.observer.accepts_in_between && self.has_kill_in_between(findings)? {
-            let warning = "a kill leaves a state that the program passes through between two \
-                acknowledgements. If it makes several commits per printed line, or prints its lines \
-                late, print a line right after each commit, or accept such states with --in-between";
-            warnings.push(warning.to_owned());
+    /// The printed lines at which the observer shows nothing new.
+    fn lines_without_data(&self) -> Option<Omission> {
+        let all = self.observer.marks.len() as u64 - 2;
+        if all > 0 && self.is_constant.load(Ordering::Relaxed) {
+            return Some(Omission::ShowsNoChange);
         }
-        let lines = self.observer.marks.len() - 2;
-        if self.is_constant.load(Ordering::Relaxed) {
-            let warning = "--observe prints the same from the start to the end. This shows that the \
-                old data survives, and nothing about what the program adds";
-            warnings.push(warning.to_owned());
-        } else if let idle @ 1.. = idle_lines(&self.observer) {
-            warnings.push(format!(
-                "--observe shows nothing new at {idle} of {lines} acknowledgements. If they stand \
-                 for data that is saved later, its loss is not found"
-            ));
-        }
-        Ok(warnings)
+        let idle = idle_lines(&self.observer) as u64;
+        (idle > 0).then_some(Omission::IdleLines { idle, all })
     }
 
     /// Whether `--in-between` would accept a kill among these findings.

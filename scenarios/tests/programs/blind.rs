@@ -1,0 +1,201 @@
+//! A test that could not have seen a loss does not pass. Each blind test has a twin that sees.
+
+use afterimage_prerequisites::require;
+use afterimage_recorder::{Outcome, Test};
+use serde_json::{Value, json};
+
+use super::Shell;
+use crate::machine::recorder;
+
+const QUICK: &str = "--jobs 1 --level 1 --profile ext4-ordered";
+const SAFE: &str = "./save sync sync";
+/// Defines `save TEXT`, which replaces the file `f` safely.
+const SAVE: &str = "save() { echo $1 > new; sync new; mv new f; sync .; }";
+
+#[track_caller]
+fn assert_blind(shell: &Shell, options: &str, program: &str, why: &str) {
+    let report = shell.test(&format!("{QUICK} {options}"), program, 3);
+    let blind = report["coverage"]["blind"].to_string();
+    assert!(blind.contains(why), "{report}");
+}
+
+#[track_caller]
+fn assert_sees(shell: &Shell, options: &str, program: &str) -> Value {
+    shell.test(&format!("{QUICK} --require-complete {options}"), program, 0)
+}
+
+#[test]
+fn a_test_without_a_check_passes_only_if_it_asks_for_no_durability() {
+    require!(recorder());
+    let shell = Shell::new();
+    assert_blind(&shell, "", SAFE, "without a check");
+    assert_sees(&shell, "--integrity", SAFE);
+}
+
+#[test]
+fn a_check_must_read_its_directory() {
+    require!(recorder());
+    let shell = Shell::new();
+    shell.script("here", "#!/bin/sh\n[ ! -e settings ] || [ -s settings ]\n");
+    shell.script("serve", "#!/bin/sh\nwhile read -r _; do echo ok; done\n");
+    for check in [
+        "--check ./here",
+        "--check ./here --integrity",
+        "--server ./serve",
+    ] {
+        assert_blind(&shell, check, SAFE, "never opened");
+    }
+    assert_sees(&shell, "--check ./check", SAFE);
+}
+
+#[test]
+fn a_check_must_miss_what_was_acknowledged() {
+    require!(recorder());
+    let shell = Shell::new();
+    shell.script(
+        "whole",
+        "#!/bin/sh\n[ ! -e $1/settings ] || grep -q version $1/settings\n",
+    );
+    for setup in ["", "--setup 'echo version 0 > settings'"] {
+        let options = format!("{setup} --check ./whole");
+        assert_blind(
+            &shell,
+            &options,
+            "./save sync :",
+            "verify each line of ACKS",
+        );
+        assert_sees(&shell, &format!("{options} --integrity"), "./save sync :");
+    }
+    // The initial files are right for the last line, but not for the first.
+    shell.script(
+        "kept",
+        "#!/bin/sh\n[ \"$(tail -n 1 $2)\" != made ] || cat $1/f\n",
+    );
+    let program = "sh -c 'touch f; sync f .; echo made; echo deleting; rm f'";
+    assert_sees(&shell, "--check ./kept", program);
+}
+
+#[test]
+fn an_acknowledgement_must_follow_its_save() {
+    require!(recorder());
+    let shell = Shell::new();
+    let options = "--setup 'echo 0 > f' --observe 'cat f'";
+    let write = |script| shell.script("program", &format!("#!/bin/sh\n{SAVE}\n{script}\n"));
+    for early in [
+        "echo saved 1; save 1; echo saved 2; save 2",
+        "echo saved 1; save 1; echo saved 2; save 2; echo done",
+        "save 1; echo saved 1; echo saved 2; save 2",
+    ] {
+        write(early);
+        assert_blind(&shell, options, "./program", "before it saves");
+    }
+    write("echo starting; save 1; echo saved 1; save 2; echo saved 2; echo done");
+    let report = assert_sees(&shell, options, "./program");
+    let notes = report["notes"].to_string();
+    assert!(notes.contains("nothing new at 2 of 4"), "{report}");
+}
+
+#[test]
+fn buffered_lines_matter_only_where_they_acknowledge() {
+    require!(recorder());
+    let shell = Shell::new();
+    let buffered = "sh -c 'lines=$(\"$0\" sync sync); echo \"$lines\"' $PWD/save";
+    assert_blind(&shell, "--check ./check", buffered, "Flush each line");
+    assert_sees(&shell, "--check ./check --integrity", buffered);
+    assert_sees(&shell, "--setup 'echo 0 > settings' --old-or-new", buffered);
+}
+
+#[test]
+fn the_class_of_a_gap_survives_a_merge() {
+    require!(recorder());
+    let shell = Shell::new();
+    let fill = "head -c 4K /dev/zero >> junk";
+    shell.script(
+        "large",
+        &format!("#!/bin/sh\n{fill}; {fill}; echo > b\nexec ${{0%/*}}/save sync sync\n"),
+    );
+    for (options, status, start, label) in [
+        (
+            "--check true",
+            3,
+            "BLIND: ",
+            "\nNot tested (blind): all crash states",
+        ),
+        (
+            "--check ./check --max-unsynced 4K",
+            0,
+            "INCOMPLETE: ",
+            "\nNot tested: some losses",
+        ),
+    ] {
+        let test = format!("afterimage test {QUICK} {options} --shard 0/1 --json 0.json");
+        for line in [
+            format!("{test} --junit j -- ./large"),
+            "afterimage merge 0.json --junit j".to_owned(),
+        ] {
+            let text = String::from_utf8(shell.run_expecting(&line, status).stdout).unwrap();
+            assert!(text.starts_with(start) && text.contains(label), "{text}");
+            shell.run_expecting("grep -q '<error' j", (status == 0).into());
+        }
+        shell.run_expecting("afterimage merge 0.json --require-complete", 3);
+    }
+}
+
+#[test]
+fn a_report_without_classes_passes_only_if_it_has_no_gap() {
+    require!(recorder());
+    let shell = Shell::new();
+    shell.run_expecting(&format!("afterimage record -o a.rec -- {SAFE}"), 0);
+    let explore = format!("afterimage explore a.rec {QUICK} --check ./check");
+    shell.run_expecting(&format!("{explore} --shard 1/2 --json 1.json"), 0);
+    let mut old = shell.json(&format!("{explore} --shard 0/2 --json -"), 0);
+    old["coverage"].as_object_mut().unwrap().remove("blind");
+    for (field, value, status) in [
+        ("complete", json!(true), 0),
+        ("complete", json!(false), 3),
+        ("warnings", json!(["a doubt"]), 3),
+        ("restarts", json!(true), 3),
+    ] {
+        let mut report = old.clone();
+        report[field] = value;
+        shell.script("0.json", &report.to_string());
+        for files in ["0.json 1.json", "1.json 0.json"] {
+            let merged = shell.json(&format!("afterimage merge {files} --json -"), status);
+            let blind = merged["coverage"]["blind"].to_string();
+            assert_eq!(
+                blind.contains("Run that shard again"),
+                status == 3,
+                "{merged}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_blind_closure_fails_its_test() {
+    require!(recorder());
+    let test = Test::new(["sh", "-c", "echo 1 > f; sync f .; echo saved"]);
+    let (report, text) = test.clone().check(|_, _| Ok(())).report().unwrap();
+    assert_eq!(report.outcome(false), Outcome::Inconclusive, "{text}");
+    assert!(
+        report.is_blind() && text.contains("the directory that it is given"),
+        "{text}"
+    );
+    let sees = test.check(|dir, printed| match std::fs::read(dir.join("f")) {
+        Ok(bytes) if bytes == b"1\n" => Ok(()),
+        _ if printed.is_empty() => Ok(()),
+        _ => Err("it is lost".to_owned()),
+    });
+    sees.assert();
+}
+
+#[test]
+fn a_history_without_a_read_is_blind() {
+    let shell = Shell::new();
+    let write = "0 :invoke :write 1\n0 :ok :write 1\n0 :invoke :read nil\n";
+    for (end, status) in [("0 :fail :read nil\n", 3), ("0 :ok :read 1\n", 0)] {
+        shell.script("history", &format!("{write}{end}"));
+        let report = shell.json("afterimage check history --model register --json -", status);
+        assert_eq!(report["conclusive"], status == 0);
+    }
+}
