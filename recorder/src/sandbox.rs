@@ -91,9 +91,10 @@ pub struct Refusal {
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let paths = named(self.paths.iter().map(|path| path.display()));
-        let home = match self.is_in_home {
-            true => "give it a home on the tested disk with --home, ",
-            false => "",
+        let home = if self.is_in_home {
+            "give it a home on the tested disk with --home, "
+        } else {
+            ""
         };
         write!(
             f,
@@ -112,8 +113,10 @@ pub struct OwnMount {
     pub dir: PathBuf,
     /// The path at which the commands see that directory.
     pub seen: PathBuf,
-    pub read_link: Box<dyn Fn(&Path) -> Option<PathBuf> + Send>,
+    pub read_link: ReadLink,
 }
+
+type ReadLink = Box<dyn Fn(&Path) -> Option<PathBuf> + Send>;
 
 pub struct Sandbox {
     rules: Rules,
@@ -155,9 +158,10 @@ impl SandboxOptions {
 
     /// Fails if no sandbox with these options can be made.
     pub fn verify(&self) -> Result<(), SandboxError> {
-        match self.is_off {
-            true => Ok(()),
-            false => self.rules().map(drop),
+        if self.is_off {
+            Ok(())
+        } else {
+            self.rules().map(drop)
         }
     }
 

@@ -24,6 +24,7 @@ impl Drop for ScratchDir {
 }
 
 /// Removes a file, or a directory with all that is in it.
+#[allow(clippy::disallowed_methods)] // The copies are real files.
 pub(crate) fn remove_entry(path: &Path) -> io::Result<()> {
     if path.symlink_metadata()?.is_dir() {
         remove_tree(path)

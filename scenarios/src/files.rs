@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use afterimage_sim::__private::atomic::{self, Replacement, links_from, parent_of};
+use afterimage_sim::__private::atomic::{self, links_from, parent_of};
 pub use afterimage_sim::__private::encoding::{decode, decode_leniently};
 
 use crate::error::Error;
@@ -20,13 +20,6 @@ pub fn prepare_dir(dir: &Path) -> Result<(), Error> {
 /// Whether an `--out` that may be a file names a directory instead.
 pub fn names_a_dir(path: &Path) -> bool {
     path.is_dir() || path.as_os_str().as_encoded_bytes().ends_with(b"/")
-}
-
-/// A crash or an error leaves the old text or the new one.
-pub fn write(path: &Path, text: &impl ToString) -> Result<(), Error> {
-    Replacement::of(path, text.to_string().as_bytes())
-        .and_then(Replacement::commit)
-        .map_err(Error::io("write", path))
 }
 
 /// Writes a file whose name the command has chosen, and returns its path: see [`atomic::write_new`].

@@ -329,7 +329,7 @@ impl Placed<'_> {
                     words.extend(split_words(&fill(split)).ok_or_else(|| {
                         let why = "a quote of `split`, or of a variable in it, is not closed";
                         Mistake(self.program.span(), why.to_owned())
-                    })?)
+                    })?);
                 }
             }
         }

@@ -64,22 +64,19 @@ impl VariableSources {
         let (mut files, mut missing) = (BTreeMap::new(), Vec::new());
         let mut values = VariableValues::default();
         for declared in &self.names {
-            let (value, place) = match declared.rsplit_once(':') {
-                Some((file, name)) => {
-                    if !files.contains_key(file) {
-                        files.insert(file, read_file(&mut variables, file)?);
-                    }
-                    let value = files[file].get(name).map(|found| found.value.clone());
-                    (value, format!("{name} in {file}"))
+            let (value, place) = if let Some((file, name)) = declared.rsplit_once(':') {
+                if !files.contains_key(file) {
+                    files.insert(file, read_file(&mut variables, file)?);
                 }
-                None => {
-                    let or_file = self.env_file.as_ref().map(|file| format!(" or in {file}"));
-                    let place = format!(
-                        "{declared} in your environment{}",
-                        or_file.unwrap_or_default()
-                    );
-                    (variables.get(declared), place)
-                }
+                let value = files[file].get(name).map(|found| found.value.clone());
+                (value, format!("{name} in {file}"))
+            } else {
+                let or_file = self.env_file.as_ref().map(|file| format!(" or in {file}"));
+                let place = format!(
+                    "{declared} in your environment{}",
+                    or_file.unwrap_or_default()
+                );
+                (variables.get(declared), place)
             };
             match value {
                 Some(value) => values.add(declared, replace_addresses(&value, &self.addresses)),

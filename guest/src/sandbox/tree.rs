@@ -57,12 +57,14 @@ fn with_access<T>(
     result
 }
 
+type ReadContent<'a> = dyn FnMut(FoundFile) -> Result<Arc<[u8]>, GuestError> + 'a;
+
 /// All that is below `real`, which is `dir` in the machine, without other filesystems. `content` gives
 /// the bytes that each file has in the layer.
 pub fn read_tree(
     real: &Path,
     dir: &Path,
-    content: &mut dyn FnMut(FoundFile) -> Result<Arc<[u8]>, GuestError>,
+    content: &mut ReadContent<'_>,
 ) -> Result<Layer, GuestError> {
     let status = real.metadata()?;
     let mut reader = TreeReader {
@@ -79,7 +81,7 @@ struct TreeReader<'a> {
     layer: Layer,
     device: u64,
     bytes: u64,
-    content: &'a mut dyn FnMut(FoundFile) -> Result<Arc<[u8]>, GuestError>,
+    content: &'a mut ReadContent<'a>,
 }
 
 impl TreeReader<'_> {

@@ -140,14 +140,11 @@ impl TestReport {
         if self.has_unknown_classes() {
             gaps.push((GapClass::Blind, Omission::UnknownClasses.to_string()));
         }
-        match &self.coverage {
-            Some(coverage) => {
-                gaps.extend(coverage.gaps().map(|(class, what)| (class, what.clone())))
-            }
-            None => {
-                let unknown = "unknown, because this report does not record its coverage";
-                gaps.push((GapClass::Sampled, unknown.to_owned()));
-            }
+        if let Some(coverage) = &self.coverage {
+            gaps.extend(coverage.gaps().map(|(class, what)| (class, what.clone())));
+        } else {
+            let unknown = "unknown, because this report does not record its coverage";
+            gaps.push((GapClass::Sampled, unknown.to_owned()));
         }
         gaps.sort_by_key(|(class, _)| *class);
         let remark = |(class, what)| match class {

@@ -61,9 +61,10 @@ impl Sink {
             Sink::InPlace(path, file) => {
                 // A descriptor's file may be the log that has the verdict.
                 let is_stale = path.is_file() && !is_descriptor(&path);
-                let emptied = match is_stale {
-                    true => privacy::restrict(&file, &path).and_then(|()| file.set_len(0)),
-                    false => Ok(()),
+                let emptied = if is_stale {
+                    privacy::restrict(&file, &path).and_then(|()| file.set_len(0))
+                } else {
+                    Ok(())
                 };
                 (Some(path), emptied.map(|()| (Box::new(file) as _, None)))
             }
