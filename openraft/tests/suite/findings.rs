@@ -10,7 +10,7 @@ use afterimage_openraft::{LogStore, SnapshotData};
 use futures_util::stream;
 use openraft::alias::{EntryOf, SnapshotOf, VoteOf};
 use openraft::entry::RaftEntry;
-use openraft::errors::{Fatal, ForwardToLeader, RPCError, ReplicationClosed, StreamingError};
+use openraft::errors::{ForwardToLeader, RPCError, ReplicationClosed, StreamingError};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
     AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
@@ -63,8 +63,9 @@ impl RaftNetworkV2<Types> for Silent {
     }
 }
 
-/// A follower gets its leader's log up to `last`, and then its snapshot up to 4.
-async fn install_after_appending(last: u64) -> Result<(), Fatal<Types>> {
+/// A follower gets its leader's log up to `last`, and then its snapshot up to 4. It must apply
+/// all of that log once it hears that the log is committed.
+async fn install_after_appending(last: u64) {
     let (dir, fs) = (tempfile::tempdir().unwrap(), Arc::new(OsFs) as Arc<dyn Fs>);
     let log_up_to = |last| {
         let members = Membership::new_with_defaults(vec![BTreeSet::from([1, 2])], []);
@@ -81,6 +82,7 @@ async fn install_after_appending(last: u64) -> Result<(), Fatal<Types>> {
 
     let config = afterimage_openraft::safe(Config {
         enable_tick: false,
+        enable_elect: false,
         ..Config::default()
     });
     let (log, machine) = (open_log(&fs, dir.path()), open_machine(&fs, dir.path()));
@@ -94,15 +96,30 @@ async fn install_after_appending(last: u64) -> Result<(), Fatal<Types>> {
         leader_commit: None,
     });
     assert_eq!(append.await.unwrap(), Ok(Some(log_id(1, last))));
-    follower.install_full_snapshot(vote, snapshot).await?;
-    Ok(())
+    follower
+        .install_full_snapshot(vote, snapshot)
+        .await
+        .unwrap();
+
+    let heartbeat = follower.append_entries(AppendEntriesRequest {
+        vote,
+        prev_log_id: Some(log_id(1, last)),
+        entries: Vec::new(),
+        leader_commit: Some(log_id(1, last)),
+    });
+    assert!(heartbeat.await.unwrap().is_ok());
+    let waiting = follower.wait(Some(Duration::from_secs(60)));
+    waiting
+        .applied_index(Some(last), "it applies")
+        .await
+        .unwrap();
 }
 
-/// The panic is one of OpenRaft's debug assertions.
 #[test]
-fn a_snapshot_behind_the_same_leaders_entries_stops_a_follower() {
-    run(install_after_appending(4)).unwrap();
-    assert_eq!(run(install_after_appending(5)), Err(Fatal::Panicked));
+fn a_follower_goes_on_after_a_snapshot_behind_the_same_leaders_entries() {
+    for last in [4, 5] {
+        run(install_after_appending(last));
+    }
 }
 
 /// Members in one process, which call each other directly.
