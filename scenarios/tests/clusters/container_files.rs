@@ -117,10 +117,10 @@ fn a_power_cut_may_or_may_not_keep_an_unsynced_directory_entry_of_a_container() 
         left[1..].contains(&"[]".to_owned()) && left.contains(&"[a]".to_owned()),
         "{left:?}"
     );
-    shell.prints(
-        &format!("{REPLAY} --trace"),
-        0,
-        &["lost unsynced changes outside its volumes: `/tmp/a`"],
+    let trace = shell.runs_to_its_end(&format!("{REPLAY} --trace"));
+    assert!(
+        trace.contains("lost unsynced changes outside its volumes: `/tmp/a`"),
+        "{trace}"
     );
 }
 
@@ -139,7 +139,8 @@ fn a_loss_outside_the_volumes_is_proved_as_the_cause_of_a_failure() {
     ];
     let text = shell.replays(&server(""), CUT, 1, &expected);
     assert!(!text.contains("lost nothing"), "{text}");
-    shell.replays(&server("sync /state;"), CUT, 0, &[]);
+    shell.put_cluster(&server("sync /state;"), CUT);
+    shell.runs_to_its_end(REPLAY);
 }
 
 #[test]
@@ -158,7 +159,7 @@ fn the_kernels_timers_write_the_files_of_a_container() {
              programs {settings}\ns1 @{cut_s}000 crash n1 keep=none down=50"
         );
         shell.put("a.plan", &plan);
-        let trace = shell.text(&format!("{REPLAY} --trace"), 0);
+        let trace = shell.runs_to_its_end(&format!("{REPLAY} --trace"));
         assert!(trace.contains(expected), "{settings}, {cut_s}: {trace}");
     }
 }

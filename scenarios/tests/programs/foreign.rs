@@ -71,7 +71,7 @@ fn plain_data_and_own_recordings_need_no_trust() {
 fn a_checkpoint_does_not_bring_in_a_strangers_files() {
     require!(recorder());
     let shell = Shell::new();
-    let options = "--setup 'echo > json.py' --check ./stops --json -";
+    let options = "--setup 'echo > json.py' --integrity --check ./stops --json -";
     let test = |more: &str| format!("test {options} {more} -- sh -c '{SAVE}'");
     shell.script(
         "stops",

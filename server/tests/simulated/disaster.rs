@@ -163,7 +163,7 @@ async fn scenario() -> Met {
     let written = text.clone();
     let load = madsim::task::spawn(async move {
         let mut client = client(&[1, 2, 3]);
-        for number in 0.. {
+        for number in 0..u64::MAX {
             client.propose(format!("append a {number},")).await.unwrap();
             *written.lock().unwrap() += &format!("{number},");
         }
