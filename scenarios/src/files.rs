@@ -7,7 +7,7 @@ use afterimage_sim::__private::atomic::{self, links_from, parent_of};
 pub use afterimage_sim::__private::encoding::{decode, decode_leniently};
 
 use crate::error::Error;
-use crate::out::delivered;
+use crate::out::{delivered, privacy};
 
 /// The directory for the plans of failing runs, unless `--out` names another one.
 pub const DEFAULT_DIR: &str = "target/afterimage";
@@ -24,7 +24,8 @@ pub fn names_a_dir(path: &Path) -> bool {
 
 /// Writes a file whose name the command has chosen, and returns its path: see [`atomic::write_new`].
 pub fn write_new(wanted: &Path, text: &impl ToString) -> Result<PathBuf, Error> {
-    atomic::write_new(wanted, text.to_string().as_bytes()).map_err(Error::io("write", wanted))
+    atomic::write_new(wanted, text.to_string().as_bytes(), privacy::restrict)
+        .map_err(Error::io("write", wanted))
 }
 
 /// Like [`write_new`], for a file that goes with a verdict. `None` if that fails: see [`delivered`].

@@ -254,7 +254,7 @@ const OWN_STATUSES: [(&[&str], StatusMeanings); 17] = [
             (Status::Broken, "The run fails"),
             (
                 Status::Unproven,
-                "The run is vacuous, nondeterministic, outside the fault model or stopped by --until",
+                "The run is blind, vacuous, nondeterministic, outside the fault model or stopped by --until",
             ),
         ],
     ),
@@ -272,7 +272,10 @@ const OWN_STATUSES: [(&[&str], StatusMeanings); 17] = [
         &["regress"],
         &[
             (Status::Ok, "Each file has its expected result"),
-            (Status::Broken, "A file has another result"),
+            (
+                Status::Broken,
+                "A file has another result, or its run is blind",
+            ),
         ],
     ),
     (

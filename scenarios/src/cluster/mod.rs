@@ -77,6 +77,14 @@ fn build(
         trust::require_own_cluster(&dir, &text, parsed.command_lines().into_iter())?;
     }
     let parsed = parsed.resolved(&text, &dir, user_variables())?;
+    // Seed files have the cluster file's text and the hashes of these files, and reports have logs.
+    for source in parsed
+        .named_paths(&dir)
+        .into_iter()
+        .chain([path.to_owned()])
+    {
+        out::privacy::note_source(&source);
+    }
     let note = |line: &str| out::note(&safe_line(line));
     let cluster = Cluster::new(
         &name,

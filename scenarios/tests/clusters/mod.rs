@@ -30,6 +30,7 @@ mod nightly;
 mod node_files;
 mod operations;
 mod passes;
+mod privacy;
 mod reruns;
 mod runtimes;
 mod series;

@@ -21,7 +21,7 @@ pub(super) fn write(campaign: &Campaign, run: &Explained) -> Result<PathBuf, Str
 
     let dir = campaign.report_dir.clone().unwrap_or_else(default_dir);
     let path = dir.join(name + ".html");
-    write_new(&path, run.html(&run.document()).as_bytes())
+    write_new(&path, run.html(&run.document()).as_bytes(), |_, _| Ok(()))
         .map_err(|error| format!("cannot write {}: {error}", path.display()))
 }
 

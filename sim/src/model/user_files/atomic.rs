@@ -76,12 +76,15 @@ impl Replacement {
     }
 }
 
+type Restrict = fn(&File, &Path) -> io::Result<()>;
+
 /// Writes a file whose name no user has chosen, and returns its path. If a different file has that
 /// name, the new one gets a number, as in `NAME-2.toml`. A file with the same bytes is used again.
-pub fn write_new(wanted: &Path, bytes: &[u8]) -> io::Result<PathBuf> {
+/// `restrict` may change the permissions of the new file for a path, before it has any bytes.
+pub fn write_new(wanted: &Path, bytes: &[u8], restrict: Restrict) -> io::Result<PathBuf> {
     let mut path = wanted.to_owned();
     let mut number = 1;
-    while !claim(&path, bytes)? {
+    while !claim(&path, bytes, restrict)? {
         number += 1;
         let mut name = wanted.file_stem().unwrap_or_default().to_owned();
         name.push(format!("-{number}"));
@@ -92,9 +95,12 @@ pub fn write_new(wanted: &Path, bytes: &[u8]) -> io::Result<PathBuf> {
 }
 
 /// Whether the file now has these bytes. No file is replaced, even if two processes choose one name at once.
-fn claim(path: &Path, bytes: &[u8]) -> io::Result<bool> {
+fn claim(path: &Path, bytes: &[u8], restrict: Restrict) -> io::Result<bool> {
     if path.symlink_metadata().is_err() {
-        match Replacement::of(path, bytes).and_then(Replacement::commit_new) {
+        let new = Replacement::begin(path)?;
+        restrict(new.file(), path)?;
+        new.file().write_all(bytes)?;
+        match new.commit_new() {
             Err(error) if error.kind() == ErrorKind::AlreadyExists && path.exists() => {}
             written => return written.map(|()| true),
         }

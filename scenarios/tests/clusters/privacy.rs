@@ -1,0 +1,27 @@
+//! A seed file and a report are as private as the files that the cluster's description has read.
+
+use afterimage_prerequisites::require;
+
+use super::{cluster_file, toy};
+
+#[test]
+fn the_files_of_a_failure_are_private_only_if_a_source_is() {
+    let shell = require!(toy());
+    let variables = "variables = ['KEY']\nenv_file = '.env'\n";
+    let file = cluster_file("register", 1, "late-sync");
+    shell.put_cluster(
+        &format!("{variables}{file}"),
+        "s1 @300 crash_on_ack down=50",
+    );
+    shell.put(".env", "KEY=abc\n");
+    for (private, mode) in [("a.plan", "644"), (".env", "600"), ("toy.toml", "600")] {
+        let script = format!(
+            "umask 022; chmod 644 .env toy.toml; chmod 600 {private}; rm -rf out; mkdir out
+             afterimage {} --out out --html out/a.html --json out/a.json",
+            super::REPLAY
+        );
+        shell.sh(&script, 1);
+        let modes = shell.sh("stat -c %a out/*.toml out/a.html out/a.json | sort -u", 0);
+        assert_eq!(modes.trim(), mode, "{private}");
+    }
+}
