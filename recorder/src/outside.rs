@@ -19,14 +19,16 @@ use crate::capture::notes::Note;
 use crate::home::UserPlaces;
 use crate::lock;
 use crate::originals::{CACHES, Originals, Stamp, is_in_cache, named};
-use crate::sandbox::Sandbox;
+use crate::sandbox::{Sandbox, SandboxOptions};
 use crate::tracee::changes::{Change, ReadLink, changes, read_real_link, resolve};
 use crate::tracee::{Call, Caller, in_modern_form};
 
 pub struct Outside {
     pub originals: Originals,
-    /// `None` in the recorded run.
+    /// `None` in the first recorded run.
     pub sandbox: Option<Arc<Sandbox>>,
+    /// The user's choices, if this is the recorded run or its repetition.
+    pub recorded_run: Option<SandboxOptions>,
     /// The directory that contains the recorded ones, without symbolic links.
     inside: PathBuf,
     /// `None` if the recorded directory is the home.
@@ -58,6 +60,7 @@ impl Outside {
         Ok(Outside {
             originals,
             sandbox,
+            recorded_run: None,
             inside: dir.parent().unwrap_or(dir).canonicalize()?,
             user,
             seen: Mutex::default(),
@@ -100,7 +103,10 @@ impl Outside {
             return None;
         }
         if let Some(sandbox) = &self.sandbox {
-            return sandbox.answer(caller, call);
+            let answer = sandbox.answer(caller, call);
+            if answer.is_some() || self.recorded_run.is_none() {
+                return answer;
+            }
         }
         let mut changes = changes(caller, call, read_link);
         changes.retain(|(_, change)| !matches!(change, Change::Link | Change::CreateUnnamed));

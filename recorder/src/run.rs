@@ -20,6 +20,7 @@ use std::sync::atomic::AtomicBool;
 use crate::capture::tree::TreeError;
 use crate::mount::MountError;
 use crate::recording::{BackedRecording, End, Recording};
+use crate::sandbox::{Refusal, SandboxError, SandboxOptions};
 use crate::tmpdir;
 use input::InputMark;
 
@@ -40,6 +41,12 @@ pub enum RecordError {
     /// The command itself has written to standard error what went wrong.
     #[error("the setup failed: {0}")]
     Setup(String),
+    #[error(transparent)]
+    Sandbox(#[from] SandboxError),
+    #[error(
+        "the program renames a file from or to $TMPDIR, so it was run a second time. It or its setup then {0}"
+    )]
+    Refused(Refusal),
     #[error("recording failed: {0}")]
     Io(#[from] io::Error),
 }
@@ -48,7 +55,8 @@ pub enum RecordError {
 /// did. Processes that still run when the program ends are killed. When `stop` becomes true, all
 /// processes are killed, and the recording ends there.
 ///
-/// A program that renames a file from or to `$TMPDIR` is run again, with one on the recorded disk.
+/// A program that renames a file from or to `$TMPDIR` is run again in a sandbox, with a `$TMPDIR` on the
+/// recorded disk.
 pub fn record(program: &Program, stop: &AtomicBool) -> Result<Recording, RecordError> {
     Ok(record_backed(program, stop)?.into_whole()?)
 }
@@ -64,7 +72,16 @@ pub fn record_backed(program: &Program, stop: &AtomicBool) -> Result<BackedRecor
     }
     let mut recorder = Recorder::new(program)?;
     recorder.has_tmpdir = true;
-    let (second, _) = record_once(recorder, program, stop)?;
+    let sandbox = recorder.add_sandbox(&SandboxOptions {
+        has_home: program.has_home,
+        ..program.sandbox.clone()
+    })?;
+    let second = record_once(recorder, program, stop);
+    // The refusal comes first, because it may be why the run or its setup has failed.
+    if let Some(refusal) = sandbox.and_then(|sandbox| sandbox.refusal()) {
+        return Err(RecordError::Refused(refusal));
+    }
+    let (second, _) = second?;
     // The program may ignore `$TMPDIR`, or need a file that it has there.
     let has_helped = tmpdir::is_crossed(&second) && is_testable(&second);
     if has_helped || second.end == End::Stopped {

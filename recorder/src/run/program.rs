@@ -15,6 +15,7 @@ use super::wrapper::wrapped_program;
 use crate::capture::Show;
 use crate::limits::Limits;
 use crate::mount::codes::{PERL_SWITCH, PYTHON_SWITCH};
+use crate::sandbox::SandboxOptions;
 use crate::sys::variable;
 
 /// What to run, and where.
@@ -32,6 +33,7 @@ pub struct Program {
     pub(crate) setup_environment: Vec<(OsString, OsString)>,
     pub(super) show: Option<Show>,
     pub(super) backend: Option<Backend>,
+    pub(crate) sandbox: SandboxOptions,
 }
 
 impl Program {
@@ -53,6 +55,7 @@ impl Program {
             setup_environment: Vec::new(),
             show: None,
             backend: None,
+            sandbox: SandboxOptions::default(),
         }
     }
 

@@ -44,8 +44,9 @@ pub struct Recorder {
     pub defers_stacks: bool,
     /// Programs get a `$TMPDIR` on the recorded disk.
     pub(crate) has_tmpdir: bool,
-    /// The user has not asked for the runs, so `sandbox` decides what they may change.
-    is_unasked: bool,
+    /// The user's choices for the recorded run. `None` for later runs, whose changes elsewhere are
+    /// left to `sandbox`.
+    recorded_run: Option<SandboxOptions>,
     sandbox: Option<Arc<Sandbox>>,
     /// Paths in the recorded directories, each with the user's name for it. Later ones take priority.
     own_paths: Mutex<Vec<(PathBuf, PathBuf)>>,
@@ -105,21 +106,29 @@ impl Recorder {
             is_setup_quiet: false,
             defers_stacks: false,
             has_tmpdir: false,
-            is_unasked: false,
+            recorded_run: Some(program.sandbox.clone()),
             sandbox: None,
             own_paths: Mutex::default(),
         })
     }
 
-    /// Puts all later runs and their setups into a sandbox, and returns it unless it is turned off.
+    /// Like [`Recorder::add_sandbox`], for runs that do not take the place of the recorded one.
     pub(crate) fn confine(
+        &mut self,
+        options: &SandboxOptions,
+    ) -> Result<Option<Arc<Sandbox>>, SandboxError> {
+        self.recorded_run = None;
+        self.add_sandbox(options)
+    }
+
+    /// Puts all later runs and their setups into a sandbox, and returns it unless it is turned off.
+    pub(super) fn add_sandbox(
         &mut self,
         options: &SandboxOptions,
     ) -> Result<Option<Arc<Sandbox>>, SandboxError> {
         let base = self.capture.base();
         let own = Vec::from_iter([&*base].into_iter().chain(self.sampler.hook_dir()));
         self.sandbox = options.sandbox(&own)?;
-        self.is_unasked = true;
         Ok(self.sandbox.clone())
     }
 
@@ -129,8 +138,10 @@ impl Recorder {
         dir: &Dir<'_>,
         user: Option<UserPlaces>,
     ) -> io::Result<Arc<Outside>> {
-        let originals = Originals::new(originals.filter(|_| !self.is_unasked));
-        Outside::new(originals, self.sandbox.clone(), dir.path(), user).map(Arc::new)
+        let originals = Originals::new(originals.filter(|_| self.recorded_run.is_some()));
+        let mut outside = Outside::new(originals, self.sandbox.clone(), dir.path(), user)?;
+        outside.recorded_run.clone_from(&self.recorded_run);
+        Ok(Arc::new(outside))
     }
 
     /// Makes an empty directory, and runs the program's setup in it. `None`: it was stopped.

@@ -75,7 +75,9 @@ impl<'a> Runner<'a> {
     }
 
     pub fn record(&self) -> Result<BackedRecording, RecordError> {
-        record_backed(&self.test.program, self.stop)
+        let mut program = self.test.program.clone();
+        program.sandbox = self.test.checking.sandbox.clone();
+        record_backed(&program, self.stop)
     }
 
     /// Searches the crashes, and then the I/O faults. Also returns the recording of each finding

@@ -59,6 +59,8 @@ pub struct RecordArgs {
     pub storage: StorageArgs,
     #[command(flatten)]
     pub recorder: super::RecorderArgs,
+    #[command(flatten)]
+    pub sandbox: SandboxArgs,
     /// The program and its arguments, as for `test`
     #[arg(trailing_var_arg = true, required = true, value_name = "PROGRAM")]
     pub program: Vec<OsString>,
@@ -140,6 +142,19 @@ impl CrashCheckArgs {
     }
 }
 
+/// Which of the user's real files a test may change.
+#[derive(Debug, Args)]
+pub struct SandboxArgs {
+    /// Let checks, restarts and runs with faults change this real file or directory; may be repeated.
+    /// All other files outside of the tested directory are read-only for them
+    #[arg(long, value_name = "PATH")]
+    pub allow_write: Vec<PathBuf>,
+    /// Run checks, restarts and runs with faults unprotected, as a kernel without Landlock requires.
+    /// They may then write simulated damage into any of your files
+    #[arg(long, conflicts_with = "allow_write")]
+    pub no_sandbox: bool,
+}
+
 /// How far to search the crashes of a program.
 #[derive(Debug, Args)]
 pub struct SearchArgs {
@@ -166,14 +181,8 @@ pub struct SearchArgs {
     /// With --observe, do not run the program again after a crash to test what it saves then
     #[arg(long)]
     pub no_later_saves: bool,
-    /// Let checks, restarts and runs with faults change this real file or directory; may be repeated.
-    /// All other files outside of the tested directory are read-only for them
-    #[arg(long, value_name = "PATH")]
-    pub allow_write: Vec<PathBuf>,
-    /// Run checks, restarts and runs with faults unprotected, as a kernel without Landlock requires.
-    /// They may then write simulated damage into any of your files
-    #[arg(long, conflicts_with = "allow_write")]
-    pub no_sandbox: bool,
+    #[command(flatten)]
+    pub sandbox: SandboxArgs,
     /// Time limit of the search; checks that are running then may finish [default: 60s]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub time: Option<Duration>,

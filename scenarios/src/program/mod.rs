@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 
 use afterimage_recorder::__private::{Runner, hazard};
 use afterimage_recorder::recording::{BackedRecording, Disks, End, ReadError, Recording};
-use afterimage_recorder::{Limits, Test, TestError, name_of, size, succeeded};
+use afterimage_recorder::{Limits, RecordError, Test, TestError, name_of, size, succeeded};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::cli::{CrashCheckArgs, ExploreArgs, RecordArgs, TestArgs};
@@ -53,11 +53,8 @@ pub fn test(args: &TestArgs) -> Result<Status, Error> {
         Some(file) => load(file, args.storage.limits())?,
         None => match record_program(&runner)? {
             Ok(recording) => recording,
-            Err(status) => {
-                outputs.give_up(match status {
-                    Status::Interrupted => "interrupted by a signal",
-                    _ => "the program changed no file, so nothing was tested",
-                });
+            Err((status, why)) => {
+                outputs.give_up(why);
                 return Ok(status);
             }
         },
@@ -98,9 +95,10 @@ pub fn record(args: &RecordArgs) -> Result<Status, Error> {
         .when(args.home.is_recorded, Test::home)
         .with(&args.setup, Test::setup)
         .with(args.recorder.backend, Test::recorder);
+    let test = settings::sandbox(test, &args.sandbox);
     let recording = match record_program(&Runner::new(test, interrupt::flag()))? {
         Ok(recording) => recording,
-        Err(status) => return Ok(status),
+        Err((status, _)) => return Ok(status),
     };
     let file = match sink {
         Some(sink) => sink.save(&recording).map(|()| args.out.clone())?,
@@ -214,12 +212,22 @@ fn load(file: &Path, limits: Limits) -> Result<BackedRecording, Error> {
     Ok(recording)
 }
 
-/// Records one run. `Ok(Err(status))`: it was interrupted or changed no file, so exit with that.
-fn record_program(runner: &Runner<'_>) -> Result<Result<BackedRecording, Status>, Error> {
-    let recording = runner.record()?;
+/// The status and the reason of a run that leaves nothing to test.
+type Untested = (Status, &'static str);
+
+/// Records one run.
+fn record_program(runner: &Runner<'_>) -> Result<Result<BackedRecording, Untested>, Error> {
+    let recording = match runner.record() {
+        Err(refused @ RecordError::Refused(_)) => {
+            crate::out::print_error(&refused.to_string());
+            let why = "the sandbox refused a change of a real file, so nothing was tested";
+            return Ok(Err((Status::Unproven, why)));
+        }
+        recording => recording?,
+    };
     privacy::note_recording(&recording);
     if recording.end == End::Stopped {
-        return Ok(Err(Status::Interrupted));
+        return Ok(Err((Status::Interrupted, "interrupted by a signal")));
     }
     match succeeded(&recording) {
         Ok(()) => Ok(Ok(recording)),
@@ -228,7 +236,8 @@ fn record_program(runner: &Runner<'_>) -> Result<Result<BackedRecording, Status>
                 crate::out::print_error(note);
             }
             crate::out::print_error(&nothing.to_string());
-            Ok(Err(Status::Unproven))
+            let why = "the program changed no file, so nothing was tested";
+            Ok(Err((Status::Unproven, why)))
         }
         Err(error) => Err(Error::Other(error.to_string())),
     }

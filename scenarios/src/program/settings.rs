@@ -5,7 +5,9 @@ use std::ffi::OsString;
 use afterimage_recorder::__private::Runner;
 use afterimage_recorder::Test;
 
-use crate::cli::{self, CopyArgs, CrashCheckArgs, OldOrNewArgs, SearchArgs, StorageArgs};
+use crate::cli::{
+    self, CopyArgs, CrashCheckArgs, OldOrNewArgs, SandboxArgs, SearchArgs, StorageArgs,
+};
 use crate::interrupt;
 use crate::out::{note, privacy};
 
@@ -34,6 +36,11 @@ pub fn program(command: &[OsString], copy: &CopyArgs, storage: &StorageArgs) -> 
         .limits(storage.limits())
         .with(&storage.disks, Test::disk)
         .with(&copy.paths, Test::copy)
+}
+
+pub fn sandbox(test: Test, args: &SandboxArgs) -> Test {
+    test.with(&args.allow_write, Test::allow_write)
+        .when(args.no_sandbox, Test::no_sandbox)
 }
 
 /// `rule`: that of `--old-or-new`, if it is the check.
@@ -69,8 +76,7 @@ pub fn runner(
         .with(args.depth, Test::depth)
         .with(args.time, Test::time)
         .when(args.no_later_saves, Test::no_later_saves)
-        .with(&args.allow_write, Test::allow_write)
-        .when(args.no_sandbox, Test::no_sandbox)
+        .with([&args.sandbox], sandbox)
         .with(args.io.faults.clone(), Test::faults)
         .jobs(cli::jobs(args.jobs));
     Runner::new(test, interrupt::flag())

@@ -146,7 +146,11 @@ fn the_directory_looks_like_ext4_and_a_refused_rename_is_explained() {
     let script = "sh -ec '[ $(stat -f -c %t .) = ef53 ]; ! stat -f none || exit 1
         [ $(stat -f -c %T /proc) = proc ]; echo 1 > $0/t; mv $0/t f' $PWD";
     for recorder in recorders() {
-        let report = shell.test(&format!("--recorder {recorder} --check ls"), script, 3);
+        let report = shell.test(
+            &format!("--recorder {recorder} --check ls --allow-write ."),
+            script,
+            3,
+        );
         assert!(report["notes"].to_string().contains("EXDEV"), "{report}");
         assert_eq!(report["complete"], false);
     }

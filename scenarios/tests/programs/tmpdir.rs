@@ -127,3 +127,24 @@ fn a_program_does_not_run_below_a_temporary_directory() {
         shell.run_expecting(&chosen, 2);
     }
 }
+
+#[test]
+fn the_second_run_and_its_setup_change_no_real_file() {
+    require!(recorder());
+    let logs = SAFE.replace("t=$", "echo ran >> $0; t=$") + " $PWD/log";
+    for recorder in recorders() {
+        for rest in [
+            format!("-- {logs}"),
+            format!("--setup \"echo ran >> $PWD/log\" -- {SAFE}"),
+        ] {
+            let (shell, arguments) = (shell(), format!("--recorder {recorder} --copy f {rest}"));
+            let line = format!("TMPDIR=$PWD/tmp afterimage test {arguments}");
+            let errors = String::from_utf8(shell.run_expecting(&line, 3).stderr).unwrap();
+            let names_remedy = errors.contains("/log") && errors.contains("--allow-write");
+            assert!(names_remedy, "{errors}");
+            assert_eq!(shell.run("cat log").stdout, b"ran\n");
+            test(&shell, "", &format!("--allow-write log {arguments}"), 0);
+            assert_eq!(shell.run("cat log").stdout, b"ran\nran\nran\n");
+        }
+    }
+}
