@@ -170,6 +170,9 @@ fn hidden_states(recording: &Recording, lines_count: bool) -> impl Iterator<Item
     let notes = Note::all_of(recording).filter(|note| note.hides_states());
     notes.filter_map(move |note| match note {
         Note::LateOutput => lines_count.then_some(Omission::LateOutput),
+        Note::Elsewhere => Some(Omission::SavesElsewhere {
+            is_in_home: Note::all_of(recording).any(|note| note == Note::RealHome),
+        }),
         _ => Some(Omission::HiddenStates {
             remedy: note.remedy(),
         }),

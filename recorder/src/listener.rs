@@ -75,8 +75,8 @@ impl Listener {
         let (socket, ours) = UnixStream::pair()?;
         let calls = [ALWAYS, STATFS, OPENS, LOCKS].concat();
         other.extend(calls.into_iter().map(native));
+        other.extend(other_changes());
         if outside.may_refuse() {
-            other.extend(other_changes());
             other.extend(BLINDING.map(|(arch, number)| (arch, number, Only::Always)));
         }
         let is_wanted = outside.sandbox.is_some() || variable(command, NO_SECCOMP).is_none();

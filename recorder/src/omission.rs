@@ -13,6 +13,12 @@ pub(crate) enum Omission {
     #[error("crash states that the recording does not show (see its notes): {remedy}")]
     HiddenStates { remedy: &'static str },
     #[error(
+        "what the program saves outside of the tested directory (see the notes). {}. If those files \
+         hold no data, record the program with --allow-write PATH",
+        if *.is_in_home { "Give it a home on the tested disk with --home" } else { "Have it save in that directory" }
+    )]
+    SavesElsewhere { is_in_home: bool },
+    #[error(
         "durability: several lines were printed at once, so the program seems to buffer its \
          output, and each line counts too late. Flush each line, and print only one for each save"
     )]
@@ -240,7 +246,7 @@ impl Omission {
             | PrintsEarly | SavesAfterLastLine | SavesAfterLine => {
                 tests_durability.then_some(GapClass::Blind)
             }
-            HiddenStates { .. } | OpensNothing { .. } | NoReference | NoOldFiles | NoOldFileChanged
+            HiddenStates { .. } | SavesElsewhere { .. } | OpensNothing { .. } | NoReference | NoOldFiles | NoOldFileChanged
             | Files(..) | RecoveriesInProcess | RecoveryUnseen | RecoveryFailed
             | RecoveryAsynchronous | LaterSavesUnlike | RestartAfterKillUnlike | LaterSavesRepeat
             | LaterSavesChangeOutside(_) | LaterSavesUnrecorded(_) | NoFaultTarget(_) | FaultsInSetup

@@ -1,6 +1,6 @@
 //! Looks at the system calls by which the recorded run reaches outside of its directory. The user has
 //! asked for that run, so it has no sandbox: only a change of an original is refused, and other
-//! changes are noted as not tested. This module also notes the locks within the directory, which no
+//! changes make the test blind. This module also notes the locks within the directory, which no
 //! back end sees as an operation, and answers `statfs`.
 //!
 //! The calls come from the tracer, or from a `Listener`. In a later run, the sandbox gets the changes.
@@ -19,7 +19,7 @@ use crate::capture::notes::Note;
 use crate::home::UserPlaces;
 use crate::lock;
 use crate::originals::{CACHES, Originals, Stamp, is_in_cache, named};
-use crate::sandbox::{Sandbox, SandboxOptions};
+use crate::sandbox::{Sandbox, SandboxOptions, is_optional_cache};
 use crate::tracee::changes::{Change, ReadLink, changes, read_real_link, resolve};
 use crate::tracee::{Call, Caller, in_modern_form};
 
@@ -40,6 +40,8 @@ pub struct Outside {
 struct Seen {
     /// The paths that calls were allowed to change, as they were before.
     touched: BTreeMap<PathBuf, Option<Stamp>>,
+    /// Those of them to which something was to be moved, which may be a directory with files.
+    replaced: BTreeSet<PathBuf>,
     refused: BTreeSet<PathBuf>,
     /// The directories from or to which a file was to be renamed.
     crossed: BTreeSet<PathBuf>,
@@ -129,6 +131,8 @@ impl Outside {
                 return Some(-i64::from(libc::EROFS));
             }
             seen.touched.entry(path.clone()).or_insert(before);
+            seen.replaced
+                .extend((*change == Change::Replace).then(|| path.clone()));
         }
         if let (2, [(path, _)]) = (count, &changes[..]) {
             seen.crossed.extend(path.parent().map(Path::to_owned));
@@ -194,10 +198,11 @@ impl Outside {
         let changed = seen.touched.iter().filter(|(path, before)| {
             let after = path.symlink_metadata().ok().as_ref().map(Stamp::of);
             after != **before
-                && after.or(**before).is_some_and(Stamp::is_file)
+                && (after.or(**before).is_some_and(Stamp::is_file) || seen.replaced.contains(*path))
                 && !path.starts_with("/proc")
                 && !path.starts_with("/sys")
                 && !is_in_cache(path, &CACHES)
+                && !is_optional_cache(path)
         });
         changed.map(|(path, _)| path.clone()).collect()
     }
@@ -209,14 +214,21 @@ impl Outside {
             Some(_) => (changed.iter().any(|path| self.is_in_home(path))).then_some(Note::RealHome),
         };
         let on_home = on_home.map(|note| note.to_string());
-        let changed = list(Note::Elsewhere, changed.iter());
+        let writable = self.recorded_run.iter().flat_map(|it| &it.writable);
+        let writable = Vec::from_iter(writable.flat_map(|path| path.canonicalize()));
+        let is_writable = |path: &&PathBuf| writable.iter().any(|it| path.starts_with(it));
+        let no_data = list(Note::NoData, changed.iter().filter(is_writable));
+        let changed = list(
+            Note::Elsewhere,
+            changed.iter().filter(|it| !is_writable(it)),
+        );
         let (refusal, seen) = (self.refusal(), lock(&self.seen));
         let crossed = list(Note::CrossDevice, seen.crossed.iter());
         let locked = seen
             .locked
             .iter()
             .map(|it| format!("{LOCKED}{}", it.display()));
-        [refusal, changed, crossed, on_home]
+        [refusal, changed, no_data, crossed, on_home]
             .into_iter()
             .flatten()
             .chain(locked)

@@ -327,7 +327,7 @@ fn keeps_nothing(path: &Path, change: Change) -> bool {
     }
 }
 
-fn is_optional_cache(path: &Path) -> bool {
+pub fn is_optional_cache(path: &Path) -> bool {
     let mut names = path.iter().map(|name| name.to_string_lossy());
     names.any(|name| OPTIONAL_CACHES.iter().any(|cache| name.starts_with(cache)))
 }

@@ -208,7 +208,8 @@ impl Test {
     }
 
     /// Lets checks, restarts and runs with faults change this real file or directory, which must
-    /// exist. All other files outside of the tested directory are read-only for them.
+    /// exist and holds no data to test. All other files outside of the tested directory are read-only
+    /// for them, and the test is blind if the recorded run changes one.
     pub fn allow_write(mut self, path: impl AsRef<Path>) -> Self {
         let path = path.as_ref().to_owned();
         self.checking.sandbox.writable.push(path);

@@ -55,6 +55,8 @@ notes! {
     Home = "the recorded directory was the program's home (--home)",
     RealHome = "the program has changed files in your home directory. With --home, it gets a home on \
         the tested disk instead",
+    NoData = "not tested, because they hold no data (--allow-write): the changes of files outside of \
+        the recorded directory:",
 }
 
 impl Note {
@@ -72,10 +74,10 @@ impl Note {
         use Note::*;
         match self {
             LateOutput | LateMap | LargeMap | UnknownRange | OrderedBatch | Original
-            | CrossDevice | Uncollected | UnseenCompletion => true,
+            | CrossDevice | Uncollected | UnseenCompletion | Elsewhere => true,
             Ptrace | OnlyLibcSyncs | UnseenSyncs | NameNotUtf8 | TargetNotUtf8 | Device
             | LinkToSpecial | Whiteout | ExtendedAttribute | Outside | IoUring | Libaio
-            | Elsewhere | Tmpdir | NeedsTerminal | NoTerminal | Home | RealHome => false,
+            | NoData | Tmpdir | NeedsTerminal | NoTerminal | Home | RealHome => false,
         }
     }
 

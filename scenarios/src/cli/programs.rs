@@ -145,13 +145,13 @@ impl CrashCheckArgs {
 /// Which of the user's real files a test may change.
 #[derive(Debug, Args)]
 pub struct SandboxArgs {
-    /// Let checks, restarts and runs with faults change this real file or directory; may be repeated.
-    /// All other files outside of the tested directory are read-only for them
+    /// Let checks, restarts and runs with faults change this real file or directory, which holds no
+    /// data to test; may be repeated. All other files outside of the tested directory are read-only for them
     #[arg(long, value_name = "PATH")]
     pub allow_write: Vec<PathBuf>,
     /// Run checks, restarts and runs with faults unprotected, as a kernel without Landlock requires.
     /// They may then write simulated damage into any of your files
-    #[arg(long, conflicts_with = "allow_write")]
+    #[arg(long)]
     pub no_sandbox: bool,
 }
 

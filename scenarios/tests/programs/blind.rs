@@ -199,3 +199,34 @@ fn a_history_without_a_read_is_blind() {
         assert_eq!(report["conclusive"], status == 0);
     }
 }
+
+#[test]
+fn a_program_must_save_its_data_in_the_tested_directory() {
+    require!(recorder());
+    for recorder in super::recorders() {
+        for (change, blind_for) in [
+            ("echo new > ~/blob", Some("--home")),
+            ("rm ~/blob", Some("--home")),
+            ("mkdir ~/t; echo > ~/t/f; mv ~/t ~/d", Some("--home")),
+            ("echo > ~/../other", Some("Have it save")),
+            ("echo > ~/t; rm ~/t; echo > /dev/null", None),
+            ("mkdir ~/hsperfdata_u; echo > ~/hsperfdata_u/1", None),
+        ] {
+            for options in ["", "--allow-write ."] {
+                let shell = Shell::new();
+                let script = format!("#!/bin/sh\n{change}\n$(dirname $0)/{SAFE}");
+                shell.script("program", &script);
+                let line = format!(
+                    "mkdir home; echo old > home/blob; HOME=$PWD/home afterimage test {QUICK} \
+                     --recorder {recorder} --check ./check {options} --json - -- ./program"
+                );
+                let remedy = blind_for.filter(|_| options.is_empty());
+                let report = shell.json(&line, if remedy.is_some() { 3 } else { 0 });
+                let blind = report["coverage"]["blind"].to_string();
+                assert!(remedy.is_none_or(|it| blind.contains(it)), "{report}");
+                let is_named = report["notes"].to_string().contains("outside of");
+                assert_eq!(is_named, blind_for.is_some(), "{report}");
+            }
+        }
+    }
+}
