@@ -95,6 +95,16 @@ pub(crate) enum Omission {
     )]
     NoOldFileChanged,
     #[error(
+        "durability: the program prints a line after it has changed a file, and without a check the \
+         old file always passes. Give --observe. If the line promises nothing, pass --old-or-new"
+    )]
+    IgnoresLines,
+    #[error(
+        "whether new files survive: {}. Give --observe. To test only the old files, pass --old-or-new",
+        named(.0.iter())
+    )]
+    IgnoresNewFiles(Vec<String>),
+    #[error(
         "{files}: {1}. To test that, give --observe a command that prints the data. If the data does \
          not matter, name the file in --caches",
         files = named(.0.iter())
@@ -243,11 +253,11 @@ impl Omission {
         match self {
             // These hide only the loss of acknowledged data, which `--integrity` permits.
             LateOutput | NoCheck | IgnoresAcknowledgements | ShowsNoChange | ShowsNoLoss
-            | PrintsEarly | SavesAfterLastLine | SavesAfterLine => {
+            | PrintsEarly | SavesAfterLastLine | SavesAfterLine | IgnoresLines => {
                 tests_durability.then_some(GapClass::Blind)
             }
             HiddenStates { .. } | SavesElsewhere { .. } | OpensNothing { .. } | NoReference | NoOldFiles | NoOldFileChanged
-            | Files(..) | RecoveriesInProcess | RecoveryUnseen | RecoveryFailed
+            | IgnoresNewFiles(_) | Files(..) | RecoveriesInProcess | RecoveryUnseen | RecoveryFailed
             | RecoveryAsynchronous | LaterSavesUnlike | RestartAfterKillUnlike | LaterSavesRepeat
             | LaterSavesChangeOutside(_) | LaterSavesUnrecorded(_) | NoFaultTarget(_) | FaultsInSetup
             | NotRepeatable(_) | FailsWithoutFault | RestartRejected | RestartFails | RestartHangs

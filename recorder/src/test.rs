@@ -128,6 +128,7 @@ impl Test {
     /// name until what replaces it is complete.
     pub fn old_or_new(mut self) -> Self {
         self.checking.comparison = Some(Comparison::OldOrNew);
+        self.checking.is_implied = false;
         self.has_check = true;
         self
     }
@@ -147,11 +148,13 @@ impl Test {
     }
 
     /// Copies a file or a directory into the program's directory, before the setup. A relative path
-    /// stays the same there. Without a check, this selects [`Test::old_or_new`].
+    /// stays the same there. Without a check, this selects [`Test::old_or_new`], and the test is blind
+    /// if the program leaves a new file or prints a line after a change.
     pub fn copy(mut self, path: impl AsRef<Path>) -> Self {
         self.program = self.program.copy(path.as_ref());
         if !self.has_check {
             self.checking.comparison = Some(Comparison::OldOrNew);
+            self.checking.is_implied = true;
         }
         self
     }

@@ -30,6 +30,8 @@ pub struct Checking {
     pub allow_backups: bool,
     /// The names of the files and directories that it ignores. `None`: the usual caches.
     pub caches: Option<Vec<String>>,
+    /// The user has chosen no check, and so has not accepted what [`Comparison::OldOrNew`] ignores.
+    pub(crate) is_implied: bool,
     pub(crate) sandbox: SandboxOptions,
     pub(crate) later_saves: LaterSaves,
 }

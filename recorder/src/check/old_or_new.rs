@@ -26,7 +26,7 @@ use super::oracle::{Attempt, Caveats, Halt, Oracle};
 use super::{Checking, Trouble, Verdict};
 use crate::omission::{Omission, Untestable};
 use crate::originals::named;
-use crate::recording::Recording;
+use crate::recording::{Op, Recording};
 use crate::tmpdir;
 use history::History;
 use successors::Written;
@@ -101,6 +101,8 @@ pub(crate) struct OldOrNew {
     left_out: BTreeMap<Untestable, Vec<String>>,
     /// The files in caches that the program changes.
     ignored: Vec<String>,
+    /// What the rules ignore, if the user has not asked for them.
+    unaccepted: Vec<Omission>,
 }
 
 impl<'a> Oracle<'a> for OldOrNew {
@@ -144,6 +146,9 @@ impl<'a> Oracle<'a> for OldOrNew {
                 Omission::NoOldFiles
             });
         }
+        if !self.is_vacuous() {
+            caveats.left_out.extend_from_slice(&self.unaccepted);
+        }
         if !self.ignored.is_empty() {
             let ignored = named(self.ignored.iter());
             caveats.notes = vec![format!("ignored as caches (--caches): {ignored}")];
@@ -159,7 +164,18 @@ impl<'a> Oracle<'a> for OldOrNew {
 impl OldOrNew {
     pub fn of(recording: &Recording, checking: &Checking) -> io::Result<Self> {
         let is_ignored = |path: &str| checking.is_in_cache(path) || tmpdir::contains(path);
-        let mut all = History::of(recording)?.rules(recording, &is_ignored);
+        let history = History::of(recording)?;
+        let new = Vec::from_iter(history.new_files().filter(|it| !is_ignored(it)).cloned());
+        let mut all = history.rules(recording, &is_ignored);
+        if checking.is_implied {
+            let ops = recording.events.iter().map(|event| &event.op);
+            if ops.skip_while(|op| op.is_print()).any(Op::is_print) {
+                all.unaccepted.push(Omission::IgnoresLines);
+            }
+            if !new.is_empty() {
+                all.unaccepted.push(Omission::IgnoresNewFiles(new));
+            }
+        }
         all.old_contents = all.rules.iter().map(|rule| rule.old.content).collect();
         all.allows_backups = checking.allow_backups;
         all.has_copies = recording.has_copies();
@@ -320,7 +336,7 @@ mod tests {
     use afterimage_disk::disk::Profile;
 
     use super::*;
-    use crate::recording::{By, Event, Existing, FileId, Node, Op, finished};
+    use crate::recording::{By, Event, Existing, FileId, Node, finished};
 
     /// Each old file is moved to a backup, and deleted once its successor is written.
     fn conversion(files: u64, successor: &str) -> Recording {

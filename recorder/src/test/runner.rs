@@ -53,6 +53,12 @@ impl<'a> Runner<'a> {
         self
     }
 
+    /// The user has not asked for the test's [`Test::old_or_new`].
+    pub fn imply_old_or_new(mut self) -> Self {
+        self.test.checking.is_implied = true;
+        self
+    }
+
     pub fn shard(mut self, shard: Shard) -> Self {
         self.test.explore.options.shard = shard;
         self

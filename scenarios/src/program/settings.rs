@@ -81,6 +81,7 @@ pub fn runner(
         .jobs(cli::jobs(args.jobs));
     Runner::new(test, interrupt::flag())
         .with(checks.server.as_deref(), Runner::server)
+        .when(!checks.has_check(), Runner::imply_old_or_new)
         .with(args.shard, Runner::shard)
         .findings_max(args.max_findings.unwrap_or(FINDINGS_MAX).into())
 }

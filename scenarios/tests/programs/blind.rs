@@ -230,3 +230,27 @@ fn a_program_must_save_its_data_in_the_tested_directory() {
         }
     }
 }
+
+#[test]
+fn old_or_new_must_be_asked_for_if_it_ignores_a_line_or_a_new_file() {
+    require!(recorder());
+    let shell = Shell::new();
+    shell.script("f", "old\n");
+    let program = |more| format!("sh -c '{SAVE}; echo starting; save 1; {more}'");
+    for (more, why) in [
+        ("echo saved", "prints a line"),
+        ("echo > g", "new files survive: g"),
+    ] {
+        assert_blind(&shell, "--copy f", &program(more), why);
+        assert_sees(&shell, "--copy f --old-or-new", &program(more));
+        let record = format!("afterimage record -o a.rec --copy f -- {}", program(more));
+        shell.run_expecting(&record, 0);
+        shell.run_expecting(&format!("afterimage explore a.rec {QUICK}"), 3);
+        let test = Test::new(["sh", "-c", &format!("{SAVE}; save 1; {more}")]);
+        let test = test.copy(shell.path().join("f"));
+        assert!(!test.run().unwrap().0);
+        assert!(test.old_or_new().run().unwrap().0);
+    }
+    assert_sees(&shell, "--copy f", &program("echo saved >&2"));
+    assert_sees(&shell, "--copy f --caches g", &program("echo > g"));
+}

@@ -63,7 +63,7 @@ fn the_fix_for_a_link_covers_its_whole_target_and_new_parents() {
     require!(recorder());
     let fill = "mkdir -p r/2/s; echo new > r/2/s/b";
     follow(
-        "",
+        "--old-or-new",
         &format!("{fill}; rm link; ln -s r/2 link"),
         &format!(
             "{fill}; sync r/2 [every file|r/2/s/b|] [and directory in it|r/2/s|] \
@@ -81,7 +81,7 @@ fn each_fix_says_what_becomes_of_the_old_version() {
     let backup = "[hard-link it to a temporary name|ln f u; mv u old|mv f old]";
     follow("", "mv f old; echo 4 > f", &format!("{backup}; {replace}"));
     follow(
-        "",
+        "--old-or-new",
         "flock f mv f old; echo 4 > f",
         &format!("flock f.lock true; {backup}; {replace}"),
     );
@@ -91,7 +91,7 @@ fn each_fix_says_what_becomes_of_the_old_version() {
         &format!("[Do not delete f||rm f;] {replace}"),
     );
     follow(
-        "",
+        "--old-or-new",
         "mv link old; ln -s g link",
         "[(cp -a)|cp -a link u; mv -T u old|mv link old]; sync g .; ln -s g t; mv -T t link; sync .",
     );

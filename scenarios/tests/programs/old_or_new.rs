@@ -22,7 +22,8 @@ fn test_with(more: &str, script: &str, status: i32) -> Value {
     for (name, text) in files {
         shell.script(name, text);
     }
-    let options = "--jobs 1 --profile ext4 --max-findings 1 --copy a --copy twin --copy b";
+    let options =
+        "--jobs 1 --profile ext4 --max-findings 1 --copy a --copy twin --copy b --old-or-new";
     let report = shell.test(
         &format!("{options} {more}"),
         &format!("sh -c '{script}'"),

@@ -64,7 +64,7 @@ fn old_or_new_holds_for_every_kind_of_entry() {
 fn a_link_is_switched_safely_once_what_it_leads_to_is_synced() {
     require!(recorder());
     let script = format!("n=new; {FILL}; sync; ln -s new t; mv -T t link; mv twin moved");
-    let options = format!("{QUICK} --copy . --require-complete");
+    let options = format!("{QUICK} --copy . --old-or-new --require-complete");
     shell().test(&options, &format!("sh -ec '{script}'"), 0);
     let text = report("--copy .", &script.replace("sync;", ""));
     assert_has(&text, &["link has changed, but new/", "= fix: fsync new/"]);

@@ -251,7 +251,7 @@ fn what_only_posix_permits_is_one_line_unless_the_report_is_verbose() {
     let text = |options| {
         let program = "sh -c 'gzip -k a; sync a.gz; rm a'";
         let output = shell().run_expecting(
-            &format!("afterimage test --copy a {options} -- {program}"),
+            &format!("afterimage test --copy a --old-or-new {options} -- {program}"),
             0,
         );
         String::from_utf8(output.stdout).expect("text")

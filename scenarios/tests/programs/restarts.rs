@@ -188,7 +188,7 @@ fn a_restart_that_only_differs_is_named_as_untested() {
         let shell = shell("cat log", &program);
         let (text, _) = test(&shell, &format!("{OBSERVE} --faults {fault}"), 3);
         assert_has(&text, &["Not tested (blind): what some restarts"]);
-        let (text, _) = test(&shell, &format!("--faults {fault}"), 0);
+        let (text, _) = test(&shell, &format!("--old-or-new --faults {fault}"), 0);
         assert_has(
             &text,
             &[&format!("Not tested: what a restart saves after {count}")],

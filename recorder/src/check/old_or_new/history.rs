@@ -169,6 +169,17 @@ impl History {
         }
     }
 
+    /// The files that the program has made and left at a path that had nothing.
+    pub fn new_files(&self) -> impl Iterator<Item = &String> {
+        let old_files = BTreeSet::from_iter(self.old.iter().map(|(_, file)| *file));
+        let old = self.old.iter().map(|(old, _)| old).chain(&self.others);
+        let old_paths = BTreeSet::from_iter(old.map(|old| &old.path));
+        self.new.iter().filter_map(move |(path, (content, file))| {
+            let is_moved = file.is_some_and(|file| old_files.contains(&file));
+            (content.kind == FILE && !is_moved && !old_paths.contains(path)).then_some(path)
+        })
+    }
+
     /// The rules for the initial files, except for those in caches.
     pub fn rules(mut self, recording: &Recording, is_in_cache: &dyn Fn(&str) -> bool) -> OldOrNew {
         let mut all = OldOrNew::default();
