@@ -156,13 +156,6 @@ impl<'a> FaultSearch<'a> {
             .iter()
             .map(|kind| format!("not tested: {kind}"));
         report.notes.extend(lacking);
-        if tally.has_unseen_stores {
-            report.notes.push(
-                "mapped pages of a failed sync count as saved by the next one, because a store of \
-                 the same bytes can't be seen"
-                    .to_owned(),
-            );
-        }
         report.search += &format!(", faults {}", self.faults);
         report.set_aside += tally.known;
         (report.unmatched_known).retain(|text| !tally.matched.contains(text));
@@ -278,6 +271,4 @@ struct Tally {
     /// The texts that they match.
     matched: BTreeSet<String>,
     slow_checks: u64,
-    /// See `states::maybe_stored_again`.
-    has_unseen_stores: bool,
 }

@@ -232,6 +232,12 @@ pub(crate) enum Omission {
     RestartUnlike,
     #[error("some I/O faults: {0}")]
     RefusedAfterFault(String),
+    #[error(
+        "the loss of mapped pages by a failed sync: the file is synced again, and whether the \
+         program has stored the same bytes again can't be seen. Test only --faults full, or have it \
+         write the file without a map"
+    )]
+    UnseenStores,
 
     // Merged shards.
     #[error("unknown: a shard of an earlier version did not record its coverage")]
@@ -261,7 +267,7 @@ impl Omission {
             | RecoveryAsynchronous | LaterSavesUnlike | RestartAfterKillUnlike | LaterSavesRepeat
             | LaterSavesChangeOutside(_) | LaterSavesUnrecorded(_) | NoFaultTarget(_) | FaultsInSetup
             | NotRepeatable(_) | FailsWithoutFault | RestartRejected | RestartFails | RestartHangs
-            | SkippedLine | RestartUnlike | RefusedAfterFault(_) | UnknownClasses => Some(GapClass::Blind),
+            | SkippedLine | RestartUnlike | RefusedAfterFault(_) | UnseenStores | UnknownClasses => Some(GapClass::Blind),
             // A limit of time, memory or findings.
             Unsynced(_) | Memory(_) | RecoveriesTooLarge(_) | RecoveriesFromKills | RecoveriesStopped
             | LaterSavesStopped | FaultsStopped { .. } | AllFaults(_) | HandlingStopped(_)

@@ -50,7 +50,9 @@ impl<'a> Judge<'a> {
             return Ok(self.ended_badly(run, &run.first, tally));
         }
         let stored = states::maybe_stored_again(&run.recording, run.recording.events.len());
-        tally.has_unseen_stores |= !stored.is_empty();
+        tally
+            .left_out
+            .extend((!stored.is_empty()).then_some(Omission::UnseenStores));
         let (mut all, saves) =
             baseline.with_checker(&run.recording, Some(run), tally, |checks| {
                 let saves = match &self.restarts {

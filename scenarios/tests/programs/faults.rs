@@ -386,8 +386,13 @@ print('saved')\""
         )
     };
     let options = format!("{REPLACES} --faults fsync");
-    let report = test(&program("save()"), &options, 0);
-    assert!(report["notes"].to_string().contains("mapped pages"));
+    for retry in ["save()", "map.flush()"] {
+        let blind = test(&program(retry), &options, 3)["coverage"]["blind"].to_string();
+        assert!(blind.contains("mapped pages"), "{blind}");
+    }
+    let writes = "f = os.open('data', os.O_RDWR); os.write(f, b'new'); os.fsync(f)";
+    let without_map = program("save()").replace("map[:3] = b'new'; map.flush()", writes);
+    test(&without_map, &options, 0);
     assert_eq!(
         findings(&test(&program("pass"), &options, 1)),
         ["power-cut: fsync data"]
