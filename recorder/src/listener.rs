@@ -94,8 +94,9 @@ impl Listener {
             // SAFETY: `install` only makes system calls, with buffers on its stack.
             unsafe { std::os::unix::process::CommandExt::pre_exec(command, install) };
         } else {
-            let why = "seccomp is off or not available";
-            outside.originals.warn(why);
+            if !outside.recorded_run.as_ref().is_some_and(|it| it.is_off) {
+                outside.originals.require_none()?;
+            }
             outside.set_blind();
         }
         let answer = move |held: &seccomp_notif| {

@@ -7,12 +7,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, Metadata};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::Once;
 
-use afterimage_disk::lines::printable;
 use afterimage_disk::numbers::plural;
 
 use crate::recording::{Existing, Node};
@@ -124,18 +122,16 @@ impl Originals {
         self.identities.contains(&file.identity)
     }
 
-    /// Says, once for each process, that the program is about to run without protection.
-    pub fn warn(&self, why: &str) {
-        static WARNED: Once = Once::new();
-        if !self.is_empty() {
-            let all = named(self.roots.iter().map(|root| root.display()));
-            let warning = format!(
-                "warning: the program can't be kept from changing the originals, because {why}. They are \
-                 compared afterwards: {all}\n"
-            );
-            // The comparison does not depend on the warning.
-            WARNED.call_once(|| drop(io::stderr().write_all(printable(&warning).as_bytes())));
+    /// Fails if there are any. Call this before a run whose calls can't be seen.
+    pub fn require_none(&self) -> io::Result<()> {
+        if self.is_empty() {
+            return Ok(());
         }
+        let all = named(self.roots.iter().map(|root| root.display()));
+        Err(io::Error::other(format!(
+            "seccomp is off or not available, so nothing keeps it from changing your own files: \
+             {all}. To run it unprotected, pass --no-sandbox"
+        )))
     }
 
     /// Fails if an original is no longer as it was.

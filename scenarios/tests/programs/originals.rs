@@ -75,13 +75,17 @@ fn a_check_sees_the_originals_read_only() {
 }
 
 #[test]
-fn without_protection_a_change_is_announced_and_is_an_error() {
+fn without_protection_a_program_runs_only_if_the_user_accepts_the_risk() {
     require!(fuse());
     let change = "\"echo x >> $PWD/data/f; cat data/f\"";
     let test = format!("afterimage test --copy data --recorder fuse -- sh -c {change}");
     let line = format!("AFTERIMAGE_NO_SECCOMP=1 {test}");
-    let errors = String::from_utf8(with_data().run_expecting(&line, 2).stderr).unwrap();
-    assert!(errors.starts_with("warning: "), "{errors}");
+    let shell = with_data();
+    let errors = String::from_utf8(shell.run_expecting(&line, 2).stderr).unwrap();
+    assert!(errors.contains("pass --no-sandbox"), "{errors}");
+    assert_eq!(shell.run("cat data/f").stdout, b"precious\n");
+    let line = line.replace("--copy", "--no-sandbox --copy");
+    let errors = String::from_utf8(shell.run_expecting(&line, 2).stderr).unwrap();
     assert!(errors.contains("were changed during the test"), "{errors}");
 }
 
