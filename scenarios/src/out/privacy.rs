@@ -1,7 +1,8 @@
 //! Keeps the files that a command writes as private as the files that it has read.
 //!
-//! A recording holds the bytes of the tested files, and a report or a checkpoint quotes them. So once
-//! a command has read something that other users can't, only the owner may read its outputs.
+//! A recording or a checkpoint is always private, because a setup or a program can copy any secret
+//! into it. A report quotes the tested files. So once a command has read something that other users
+//! can't, only the owner may read its reports.
 #![allow(clippy::disallowed_methods)] // The command line's own files are real.
 
 use std::collections::BTreeSet;
@@ -69,6 +70,11 @@ pub fn note_recording(recording: &Recording) {
     if had_one || makes_one {
         barriers().insert(Barrier::Mode);
     }
+}
+
+/// Lets only the owner read and write `file`. Call this before anything is written to it.
+pub fn keep_to_owner(file: &File) -> io::Result<()> {
+    file.set_permissions(Permissions::from_mode(0o600))
 }
 
 /// Takes the rights of the group and of others from `file`, if the output at `path` needs that. Call

@@ -48,11 +48,20 @@ impl Sink {
 
     /// For output that is too large to be held in memory: it is written piece by piece.
     pub fn into_stream(self) -> Result<Stream, Error> {
+        self.open(privacy::restrict)
+    }
+
+    /// Like [`Sink::into_stream`], for a file that only its owner may ever read.
+    pub fn into_private_stream(self) -> Result<Stream, Error> {
+        self.open(|file, _| privacy::keep_to_owner(file))
+    }
+
+    fn open(self, restrict: fn(&File, &Path) -> io::Result<()>) -> Result<Stream, Error> {
         let (path, opened) = match self {
             Sink::Stdout => (None, Ok((Box::new(io::stdout()) as Box<dyn Write>, None))),
             Sink::Replaced(path) => {
                 let begin = |new: Replacement| {
-                    privacy::restrict(new.file(), &path)?;
+                    restrict(new.file(), &path)?;
                     Ok((Box::new(new.file().try_clone()?) as _, Some(new)))
                 };
                 let opened = Replacement::begin(&path).and_then(begin);
@@ -62,7 +71,7 @@ impl Sink {
                 // A descriptor's file may be the log that has the verdict.
                 let is_stale = path.is_file() && !is_descriptor(&path);
                 let emptied = if is_stale {
-                    privacy::restrict(&file, &path).and_then(|()| file.set_len(0))
+                    restrict(&file, &path).and_then(|()| file.set_len(0))
                 } else {
                     Ok(())
                 };
@@ -84,7 +93,7 @@ impl Sink {
     }
 
     pub fn save(self, recording: &Recording) -> Result<(), Error> {
-        let stream = self.into_stream()?;
+        let stream = self.into_private_stream()?;
         let path = stream.path.as_deref().expect("a recording goes to a file");
         let to = stream
             .replacement

@@ -208,7 +208,6 @@ fn load(file: &Path, limits: Limits) -> Result<BackedRecording, Error> {
         source => Error::in_file(file, source),
     })?;
     privacy::note_source(file);
-    privacy::note_recording(&recording);
     Ok(recording)
 }
 

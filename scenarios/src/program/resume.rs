@@ -171,7 +171,7 @@ impl ResumeFile {
             serde_json::to_string(&file).map_err(|error| Error::in_file(recording_file, error))?;
         // Named by its contents: shards and other checks of one recording each have their own.
         let path = dir.join(format!("{:016x}.resume", xxh3_64(text.as_bytes())));
-        let mut stream = Sink::file(&path)?.into_stream()?;
+        let mut stream = Sink::file(&path)?.into_private_stream()?;
         stream.put(text)?;
         stream.finish()?;
         Ok(path)

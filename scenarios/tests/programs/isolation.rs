@@ -245,6 +245,7 @@ fn an_ordinary_user_stays_who_it_is() {
     require!(namespaces());
     let shell = with_links();
     shell.run_expecting("chmod 777 .; afterimage record -o a.rec -- ./link sync", 0);
+    shell.run_expecting("chmod 644 a.rec", 0);
     let as_user = "#!/bin/sh\n[ $(id -u) = 0 ] || exec \"$@\"\nexec 3< \"$1\"; shift\n\
                    exec setpriv --reuid 65534 --regid 65534 --clear-groups /proc/self/fd/3 \"$@\"\n";
     shell.script("as-user", as_user);

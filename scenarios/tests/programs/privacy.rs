@@ -1,4 +1,4 @@
-//! A recording, a report or a checkpoint is as private as the files that it holds.
+//! A recording or a checkpoint is private, and a report is as private as the files that it holds.
 
 use afterimage_prerequisites::require;
 
@@ -7,15 +7,17 @@ use crate::machine::recorder;
 
 const OUTPUTS: &str = "--out out --json out/a.json --junit out/a.xml --html out/a.html";
 
-/// The distinct modes of the files in `out`, which is then removed.
+/// The distinct modes of the reports in `out`, which is then removed. Its other files must be private.
 fn modes(shell: &Shell) -> String {
-    let list = "find out -type f -printf '%m\n' | sort -u; rm -r out";
+    let public = shell.run_expecting("find out -type f ! -name 'a.*' ! -perm 600", 0);
+    assert_eq!(String::from_utf8_lossy(&public.stdout), "");
+    let list = "find out -name 'a.*' -printf '%m\n' | sort -u; rm -r out";
     let modes = shell.run_expecting(list, 0).stdout;
     String::from_utf8_lossy(&modes).trim().to_owned()
 }
 
 #[test]
-fn the_outputs_of_a_test_are_private_only_if_a_tested_file_is() {
+fn the_reports_of_a_test_are_private_only_if_a_tested_file_is() {
     require!(recorder());
     for (prepare, first, mode) in [
         (":", ":", "644"),
@@ -32,7 +34,7 @@ fn the_outputs_of_a_test_are_private_only_if_a_tested_file_is() {
         assert_eq!(modes(&shell), mode, "{prepare} {first}");
         let record = format!("{files}; afterimage record -o out/a.json {program}");
         shell.run_expecting(&record, 0);
-        assert_eq!(modes(&shell), mode, "{prepare} {first}");
+        assert_eq!(modes(&shell), "600", "{prepare} {first}");
     }
 }
 
