@@ -3,23 +3,28 @@
 //! Programs run code that they find among their files: Python imports from its directory, git obeys
 //! `.git/config`, and a link leads to any real file. So only a recording of plain data needs no trust.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Range, RangeInclusive};
 use std::path::{Component, Path};
 
-use crate::recording::{Node, Op, Recording};
+use crate::recording::{FileId, Node, Op, Recording};
 use crate::run::is_interpreter;
 use crate::tmpdir;
 
-/// The extensions of the files that an interpreter, a loader or a build tool runs.
+/// The extensions of the files that an interpreter, a loader or a build tool runs. The last ones are
+/// pickles, which run code when Python loads them.
 const CODE_EXTENSIONS: &str = "awk bash cjs class cmake cts dll egg el erl beam ex exs go gradle \
     groovy jar java jl js kts lua mjs mk mts node php pl pm pth py pyc pyz r rb rs sed sh so tcl ts \
-    vim wasm zsh";
+    vim wasm zsh ckpt dill joblib pck pickle pkl pt";
 
 /// The names under which tools look for code, or for settings that name a command. `HEAD` makes a
 /// directory a git repository.
 const CODE_NAMES: &str = "cargo.toml deno.json gemfile gnumakefile go.mod head justfile makefile \
     node_modules package.json pom.xml postgresql.auto.conf postgresql.conf pyproject.toml \
     pytest.ini pyvenv.cfg rakefile rust-toolchain rust-toolchain.toml setup.cfg tox.ini uv.toml";
+
+/// The first two bytes of a pickle: the opcode `PROTO`, and the protocol.
+const PICKLE_HEADER: [RangeInclusive<u8>; 2] = [0x80..=0x80, 2..=5];
 
 const EXECUTABLE: u32 = 0o111;
 
@@ -30,6 +35,8 @@ pub enum Hazard {
     Executable(String),
     #[error("programs may take its file {0:?} for code or settings")]
     Code(String),
+    #[error("its file {0:?} may be a pickle, which runs code when Python loads it")]
+    Pickle(String),
     #[error("its symbolic link {0:?} may lead to your own files")]
     Link(String),
     #[error("the command would run its file {0:?}")]
@@ -54,10 +61,50 @@ pub fn hazard<'a>(
     if let Some(path) = visible.find(|path| path.split('/').any(is_name_of_code)) {
         return Some(Hazard::Code((*path).to_owned()));
     }
+    if let Some(path) = pickle(recording) {
+        return Some(Hazard::Pickle(path.to_owned()));
+    }
     let mut scripts = commands.into_iter().flat_map(scripts);
     let is_named = |path: &str, script: &str| last_name(path) == last_name(script);
     let run = scripts.find_map(|script| files.paths.iter().find(|path| is_named(path, script)));
     run.map(|path| Hazard::Script((*path).to_owned()))
+}
+
+/// A file that begins like a pickle in some crash state. The two bytes may come from different writes.
+fn pickle(recording: &Recording) -> Option<&str> {
+    let mut paths = BTreeMap::new();
+    let mut writes: Vec<(FileId, u64, &Range<usize>)> = Vec::new();
+    for existing in &recording.before {
+        if let Node::File { file, extents, .. } = &existing.node {
+            paths.insert(*file, &*existing.path);
+            writes.extend(extents.iter().map(|(offset, data)| (*file, *offset, data)));
+        }
+    }
+    for event in &recording.events {
+        match &event.op {
+            Op::Create { path, file, .. } | Op::Link { file, path } => {
+                paths.insert(*file, path);
+            }
+            Op::Write {
+                file, offset, data, ..
+            } => writes.push((*file, *offset, data)),
+            _ => (),
+        }
+    }
+    let [first, second] = [0, 1].map(|position: usize| {
+        let matching = writes.iter().filter(|(_, offset, data)| {
+            let index = position.checked_sub(usize::try_from(*offset).unwrap_or(usize::MAX));
+            let at = index.and_then(|index| Range::clone(data).nth(index));
+            // A byte that can't be read may be any.
+            at.is_some_and(|at| match recording.bytes(&(at..at + 1)) {
+                Ok(byte) => PICKLE_HEADER[position].contains(&byte[0]),
+                Err(_) => true,
+            })
+        });
+        BTreeSet::from_iter(matching.map(|(file, ..)| *file))
+    });
+    let mut both = first.intersection(&second);
+    both.find_map(|file| paths.get(file).copied())
 }
 
 /// All that any crash state of a recording may have.

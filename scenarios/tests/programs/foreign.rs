@@ -26,6 +26,12 @@ fn a_recording_with_more_than_data_needs_trust() {
             "\"d\" is executable",
         ),
         ("echo > json.py", "\"json.py\" for code"),
+        ("echo > a.pkl", "\"a.pkl\" for code"),
+        (r#"printf "\200\004." > a"#, "\"a\" may be a pickle"),
+        (
+            r#"printf "\200" > a; printf "\002" >> a"#,
+            "may be a pickle",
+        ),
         ("mkdir .git", "\".git\" for code"),
         ("echo > a; mv a Makefile", "\"Makefile\" for code"),
         ("ln -s /etc/passwd l", "link \"l\""),
@@ -59,6 +65,12 @@ fn plain_data_and_own_recordings_need_no_trust() {
     let shell = Shell::new();
     record(&shell, "mkdir d; chmod 700 d; ln -s ../note d/l", "");
     shell.script("show", "cat d/l");
+    shell.run_expecting("afterimage explore their.rec --observe 'sh show'", 0);
+    record(
+        &shell,
+        r#"mkdir d; ln -s ../note d/l; printf "\200\001\200\004" > a"#,
+        "",
+    );
     shell.run_expecting("afterimage explore their.rec --observe 'sh show'", 0);
     record(&shell, "echo 0 > note; echo > a.py", "");
     // No command runs on the files.
