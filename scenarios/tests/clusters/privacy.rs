@@ -8,20 +8,20 @@ use super::{cluster_file, toy};
 fn the_files_of_a_failure_are_private_only_if_a_source_is() {
     let shell = require!(toy());
     let variables = "variables = ['KEY']\nenv_file = '.env'\n";
-    let file = cluster_file("register", 1, "late-sync");
-    shell.put_cluster(
-        &format!("{variables}{file}"),
-        "s1 @300 crash_on_ack down=50",
+    let file = cluster_file("set", 1, "late-sync");
+    shell.put(
+        "toy.toml",
+        &format!("faults = ['power-cut']\n{variables}{file}"),
     );
+    shell.put("unrelated", "");
     shell.put(".env", "KEY=abc\n");
-    for (private, mode) in [("a.plan", "644"), (".env", "600"), ("toy.toml", "600")] {
+    for (private, mode) in [("unrelated", "644"), (".env", "600"), ("toy.toml", "600")] {
         let script = format!(
             "umask 022; chmod 644 .env toy.toml; chmod 600 {private}; rm -rf out; mkdir out
-             afterimage {} --out out --html out/a.html --json out/a.json",
-            super::REPLAY
+             afterimage cluster toy.toml --no-shrink --jobs 1 --out out --json out/a.json"
         );
         shell.sh(&script, 1);
-        let modes = shell.sh("stat -c %a out/*.toml out/a.html out/a.json | sort -u", 0);
+        let modes = shell.sh("stat -c %a out/*.toml out/*.html out/a.json | sort -u", 0);
         assert_eq!(modes.trim(), mode, "{private}");
     }
 }
