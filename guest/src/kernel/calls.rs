@@ -103,8 +103,7 @@ const TABLE: &[(&[c_long], Treatment)] = &[
     (&[SYS_ioctl], by!(control_device)),
     (&[SYS_read, SYS_readv, SYS_pread64, SYS_preadv, SYS_preadv2], by!(read)),
     (&[SYS_lseek], by!(seek)),
-    (&[SYS_write, SYS_writev, SYS_pwrite64, SYS_pwritev], by!(write)),
-    (&[SYS_pwritev2], by!(write_with_flags)),
+    (&[SYS_write, SYS_writev, SYS_pwrite64, SYS_pwritev, SYS_pwritev2], by!(write)),
     (&[SYS_sendfile], by!(send_file)),
     // Go copies by itself only after this error.
     (&[SYS_splice], Refused(Errno::INVAL)),

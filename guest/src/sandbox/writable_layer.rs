@@ -7,7 +7,7 @@
 //! | event | becomes durable |
 //! |---|---|
 //! | a sync of a directory | all directory entries and truncations, because the journal is committed |
-//! | a sync of a file | the same, and the content of that file |
+//! | a sync of a file, or a synchronous write to it | the same, and the content of that file |
 //! | `sync` | everything |
 //! | a round of the flusher | the journal, and the files that are old enough or have replaced others |
 
@@ -31,8 +31,6 @@ const DIRTY_ROUNDS_MAX: u32 = 7;
 pub enum WriteBack {
     None,
     Inode(u64),
-    /// Those with [`WriteAccess::syncs_each_write`].
-    SyncedWrites,
     /// A round of the flusher.
     Aged,
     All,
@@ -43,7 +41,6 @@ pub enum WriteBack {
 pub struct WriteAccess {
     /// `O_TRUNC` on a file that had content.
     pub truncates: bool,
-    pub syncs_each_write: bool,
     /// The file is renamed over another.
     pub replaces: bool,
 }
@@ -56,7 +53,6 @@ struct FileState {
     /// The journal does not have that yet.
     is_truncated: bool,
     is_replacement: bool,
-    syncs_each_write: bool,
 }
 
 impl FileState {
@@ -66,7 +62,6 @@ impl FileState {
             dirty_rounds: 0,
             is_truncated: false,
             is_replacement: false,
-            syncs_each_write: false,
         }
     }
 
@@ -83,7 +78,6 @@ impl FileState {
         let is_chosen = match which {
             WriteBack::None => false,
             WriteBack::Inode(chosen) => inode == chosen,
-            WriteBack::SyncedWrites => self.syncs_each_write,
             WriteBack::Aged | WriteBack::All => true,
         };
         if is_chosen {
@@ -91,10 +85,7 @@ impl FileState {
             self.dirty_rounds += 1;
             let is_young = self.dirty_rounds < DIRTY_ROUNDS_MAX && !self.is_replacement;
             if which != WriteBack::Aged || !is_young || cached == self.durable {
-                *self = FileState {
-                    syncs_each_write: self.syncs_each_write,
-                    ..FileState::synced(cached)
-                };
+                *self = FileState::synced(cached);
             }
         }
         Ok(self.durable.clone())
@@ -136,9 +127,7 @@ impl WritableLayer {
                 && let Some((_, status)) = self.find(path)?
             {
                 let known = self.inodes.get(path).and_then(|inode| earlier.get(inode));
-                let mut state =
-                    known.map_or_else(|| FileState::synced(bytes.clone()), Clone::clone);
-                state.syncs_each_write = false;
+                let state = known.map_or_else(|| FileState::synced(bytes.clone()), Clone::clone);
                 self.files.insert(status.ino(), state);
             }
         }
@@ -154,10 +143,6 @@ impl WritableLayer {
             self.inodes.insert(file.path.to_owned(), file.status.ino());
             file.read()
         })?;
-        // Single writes are not followed, so their syncs take effect now.
-        if self.files.values().any(|file| file.syncs_each_write) {
-            self.write_back(WriteBack::SyncedWrites)?;
-        }
         Ok(())
     }
 
@@ -191,7 +176,6 @@ impl WritableLayer {
         let is_truncated = access.truncates && status.len() == 0;
         state.is_truncated |= is_truncated;
         state.is_replacement |= is_truncated || access.replaces;
-        state.syncs_each_write |= access.syncs_each_write;
         Ok(())
     }
 

@@ -95,7 +95,9 @@ fn a_power_cut_loses_what_a_container_has_not_synced_outside_its_volumes() {
         ("/put datasync /f", CUT, "newold"),
         ("/put fs /f", CUT, "newold"),
         ("/put osync /f", CUT, "newold"),
+        ("/put osync /f; printf er >>/f", CUT, "newold"),
         ("/put rwf /f", CUT, "newold"),
+        ("/put rwf /f; printf er >>/f", CUT, "newold"),
         ("/put msync /f", CUT, "newold"),
         ("/put msync /old", CUT, "new"),
     ] {

@@ -4,20 +4,30 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
-use afterimage_recorder::__private::Call;
 use libc::*;
 
 use super::files::Opened;
 use super::paths::Place;
 use super::{CallError, Handled};
 use crate::interface::GuestError;
-use crate::kernel::Kernel;
+use crate::kernel::{Kernel, State};
 use crate::sandbox::{WritableLayer, WriteAccess, WriteBack};
 
 /// What is looked at when the thread has stopped again. No other call has been made by then.
 pub enum AfterCall {
     OpenedFile(PathBuf, WriteAccess),
+    /// Has the result of [`path_to_sync`].
+    SyncedWrite(Option<PathBuf>),
     AssertionFiles,
+}
+
+/// `None` if only another hard link leads to the file. All files are synced then, because a sync that
+/// was missed would be a false alarm.
+fn path_to_sync(opened: &Opened) -> Handled<Option<PathBuf>> {
+    let path = fs::read_link(opened.path())?;
+    let has_lost_path = path.as_os_str().as_encoded_bytes().ends_with(b" (deleted)");
+    let has_other_link = has_lost_path && opened.real.metadata()?.nlink() > 0;
+    Ok((!has_other_link).then_some(path))
 }
 
 impl Kernel<'_> {
@@ -37,6 +47,7 @@ impl Kernel<'_> {
             Some(AfterCall::OpenedFile(path, access)) => {
                 self.with_layer(|layer| layer.follow(&path, access))
             }
+            Some(AfterCall::SyncedWrite(path)) => self.sync_in_layer(path),
             Some(AfterCall::AssertionFiles) => self.read_assertion_files(),
             None => Ok(()),
         }
@@ -64,7 +75,6 @@ impl Kernel<'_> {
             let has_content = place.status.is_some_and(|status| status.st_size > 0);
             let access = WriteAccess {
                 truncates: flags & O_TRUNC != 0 && has_content,
-                syncs_each_write: flags & O_DSYNC != 0,
                 replaces: false,
             };
             self.system.after_call = Some(AfterCall::OpenedFile(path, access));
@@ -83,32 +93,28 @@ impl Kernel<'_> {
             .map_err(CallError::Fatal)
     }
 
-    /// `pwritev2`.
-    pub(super) fn write_with_flags(&mut self, call: Call) -> Handled {
-        let [descriptor, .., flags] = call.args;
-        let is_outside = self.object(descriptor).is_none() && self.data_file(descriptor).is_none();
-        if is_outside && flags as c_int & (RWF_DSYNC | RWF_SYNC) != 0 {
-            let path = fs::read_link(self.opened(descriptor)?.path())?;
-            let access = WriteAccess {
-                syncs_each_write: true,
-                ..WriteAccess::default()
-            };
-            self.with_layer(|layer| layer.follow(&path, access))
-                .map_err(CallError::Fatal)?;
+    /// Leaves a write or a copy to the real kernel. `flags` are those of `pwritev2`.
+    pub(super) fn write_outside(&mut self, descriptor: u64, flags: c_int) -> Handled {
+        if self.system.sandbox.container.is_some() {
+            let opened = self.opened(descriptor)?;
+            if opened.has(O_DSYNC) || flags & (RWF_DSYNC | RWF_SYNC) != 0 {
+                self.system.after_call = Some(AfterCall::SyncedWrite(path_to_sync(&opened)?));
+            }
         }
-        self.write(call)
+        Ok(State::Continues)
     }
 
     /// Syncs a file or a directory that is not on the simulated disk.
     pub(super) fn sync_outside(&mut self, opened: &Opened) -> Handled<()> {
-        let path = fs::read_link(opened.path())?;
-        let has_lost_path = path.as_os_str().as_encoded_bytes().ends_with(b" (deleted)");
-        // Only another hard link leads to the file, and a sync that was missed would be a false alarm.
-        if has_lost_path && opened.real.metadata()?.nlink() > 0 {
-            return self.sync_container();
-        }
-        self.with_layer(|layer| layer.sync(&path))
+        self.sync_in_layer(path_to_sync(opened)?)
             .map_err(CallError::Fatal)
+    }
+
+    fn sync_in_layer(&mut self, path: Option<PathBuf>) -> Result<(), GuestError> {
+        self.with_layer(|layer| match path {
+            Some(path) => layer.sync(&path),
+            None => layer.write_back(WriteBack::All),
+        })
     }
 
     pub(super) fn sync_container(&mut self) -> Handled<()> {

@@ -89,7 +89,8 @@ impl Kernel<'_> {
             return handled;
         }
         let Some(data) = self.data_file(call.args[0]) else {
-            return Ok(State::Continues);
+            let flags = (call.number == SYS_pwritev2).then_some(call.args[5] as c_int);
+            return self.write_outside(call.args[0], flags.unwrap_or(0));
         };
         let mut transfer = self.decode_transfer(call, Opened::is_writable)?;
         if transfer.len() == 0 {
