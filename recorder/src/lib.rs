@@ -33,7 +33,6 @@ mod resume;
 mod run;
 mod sandbox;
 mod scratch;
-mod seccomp;
 #[doc(hidden)]
 pub mod source;
 mod state_recorder;
@@ -47,6 +46,7 @@ mod tracee;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use afterimage_disk::recording;
+use afterimage_syscalls::seccomp;
 
 pub use capture::tree::TreeError;
 #[doc(hidden)]

@@ -11,9 +11,9 @@ use std::process::Command;
 use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
 
+use afterimage_syscalls::serve_call;
 use libc::{SECCOMP_RET_USER_NOTIF, c_long, seccomp_notif, sock_filter};
 use rustix::event::{PollFd, PollFlags, poll};
-use rustix::io::Errno;
 use rustix::process::Pid;
 
 use crate::handover;
@@ -104,7 +104,7 @@ impl Listener {
             if BLINDING.contains(&(held.data.arch, held.data.nr as u32)) {
                 outside.set_blind();
             }
-            outside.answer(&Caller::new(held.pid), native_call(held)?, &read_link)
+            outside.answer(&Caller::new(held.pid), Call::held(held)?, &read_link)
         };
         let receive_and_listen = move || {
             wait(&mut [PollFd::new(&ours, PollFlags::IN)])?;
@@ -132,7 +132,7 @@ impl Listener {
         let restarter = start_restarter(supervisor, holds_of_job());
         seccomp::wake_in_turn(&listener);
         let answer =
-            move |held: &seccomp_notif| sandbox.answer(&Caller::new(held.pid), native_call(held)?);
+            move |held: &seccomp_notif| sandbox.answer(&Caller::new(held.pid), Call::held(held)?);
         Listener::spawn(socket, move || listen(&ours, &listener, restarter, &answer))
     }
 
@@ -192,14 +192,6 @@ fn wait(any: &mut [PollFd<'_>]) -> io::Result<()> {
     Ok(rustix::io::retry_on_intr(|| poll(any, None)).map(drop)?)
 }
 
-/// `None` for the call of a 32-bit program.
-fn native_call(held: &seccomp_notif) -> Option<Call> {
-    (held.data.arch == ARCHS[0]).then_some(Call {
-        number: held.data.nr.into(),
-        args: held.data.args,
-    })
-}
-
 fn listen(
     socket: &UnixStream,
     listener: &OwnedFd,
@@ -216,16 +208,11 @@ fn listen(
         if !ready[0].revents().contains(PollFlags::IN) {
             return detach().map(|()| true);
         }
-        let served = seccomp::held_call(listener).and_then(|held| {
+        serve_call(listener, |held| {
             if c_long::from(held.data.nr) == libc::SYS_ptrace {
                 detach()?;
             }
-            seccomp::answer_call(listener, held.id, answer(&held))
-        });
-        match served.as_ref().map_err(Errno::from_io_error) {
-            // The caller was killed or interrupted meanwhile.
-            Ok(()) | Err(Some(Errno::NOENT | Errno::INTR)) => (),
-            Err(_) => return served.map(|()| true),
-        }
+            Ok(answer(held))
+        })?;
     }
 }

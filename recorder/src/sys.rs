@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
+pub use afterimage_syscalls::sys::{checked, read_memory};
 use memmap2::Mmap;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::thread::UnshareFlags;
@@ -51,14 +52,6 @@ pub fn start_watcher(script: &str, args: &[PathBuf]) -> io::Result<Child> {
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn()
-}
-
-/// The result of a libc call that sets `errno`.
-pub fn checked<T: From<i8> + PartialEq>(result: T) -> io::Result<T> {
-    if result == T::from(-1) {
-        return Err(io::Error::last_os_error());
-    }
-    Ok(result)
 }
 
 pub fn is_readable_before(file: impl AsFd, deadline: Instant) -> io::Result<bool> {
@@ -121,16 +114,6 @@ pub unsafe fn unshare_descriptors(keep: RawFd) -> io::Result<OwnedFd> {
         close_others(3, &kept);
         Ok(kept)
     }
-}
-
-/// Fills `to` from `address` in the process of `thread`. Returns whether all bytes were read.
-pub fn read_memory(thread: u32, address: u64, to: &mut [u8]) -> bool {
-    let range = |iov_base, iov_len| libc::iovec { iov_base, iov_len };
-    let ours = range(to.as_mut_ptr().cast(), to.len());
-    let theirs = range(address as *mut libc::c_void, to.len());
-    // SAFETY: the kernel writes only to `to`, and checks the other range itself.
-    let len = unsafe { libc::process_vm_readv(thread as libc::pid_t, &ours, 1, &theirs, 1, 0) };
-    usize::try_from(len) == Ok(to.len())
 }
 
 /// Asks for huge pages, because faulting in small pages costs more than filling them.

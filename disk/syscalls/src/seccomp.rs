@@ -6,7 +6,7 @@ use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::sync::LazyLock;
 
-use libc::{BPF_ABS, BPF_JEQ, BPF_JGE, BPF_JMP, BPF_JSET, BPF_K, BPF_LD, BPF_RET, BPF_W};
+use libc::{BPF_ABS, BPF_JEQ, BPF_JGE, BPF_JGT, BPF_JMP, BPF_JSET, BPF_K, BPF_LD, BPF_RET, BPF_W};
 use libc::{c_int, c_long, sock_filter};
 
 use crate::sys::checked;
@@ -41,6 +41,8 @@ pub enum Only {
     NoneOf(usize, c_int),
     /// The argument with this index is this.
     Is(usize, c_int),
+    /// The argument with this index is greater than this.
+    Above(usize, c_int),
     /// The upper half of the first argument is not this mark.
     Unmarked(u32),
 }
@@ -52,6 +54,7 @@ impl Only {
             Only::AnyOf(index, bits) => args[index] as c_int & bits != 0,
             Only::NoneOf(index, bits) => args[index] as c_int & bits == 0,
             Only::Is(index, value) => args[index] as c_int == value,
+            Only::Above(index, value) => args[index] as u32 > value as u32,
             Only::Unmarked(mark) => args[0] >> 32 != u64::from(mark),
         }
     }
@@ -71,6 +74,10 @@ impl Only {
             Only::Is(index, value) => vec![
                 load(ARGUMENTS + 8 * index as u32),
                 skip_unless(BPF_JEQ, value as u32, 1),
+            ],
+            Only::Above(index, value) => vec![
+                load(ARGUMENTS + 8 * index as u32),
+                skip_unless(BPF_JGT, value as u32, 1),
             ],
             Only::Unmarked(mark) => vec![load(ARGUMENTS + 4), skip_if_equal(mark)],
         }
