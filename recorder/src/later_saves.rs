@@ -41,11 +41,6 @@ enum Untested {
     WrittenCheck(String),
     #[error("saving after a crash tears the end of {0} (--no-later-saves)")]
     TurnedOff(String),
-    #[error(
-        "saving after a crash tears the end of {0}: that would run the recording's command \
-         (--trust-recording)"
-    )]
-    Untrusted(String),
     #[error("saving after a crash, where the program also fails on its undamaged files ({0})")]
     ControlFails(String),
     #[error("saving after a crash: the program saves nothing new when it is run again")]
@@ -127,7 +122,6 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
             // The other checks say themselves that they test no data, or no appended file.
             _ if !is_observed => (None, None),
             LaterSaves::Off => (None, Some(Untested::TurnedOff)),
-            LaterSaves::Untrusted => (None, Some(Untested::Untrusted)),
             LaterSaves::Of(program) => (Some(&program[..]), None),
         };
         let untested = reason.and_then(|reason| logs(recording).map(reason));

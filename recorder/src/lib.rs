@@ -14,7 +14,6 @@ mod check;
 mod error;
 mod explore;
 mod faults;
-mod foreign;
 mod handover;
 mod home;
 #[doc(hidden)]
@@ -90,7 +89,6 @@ pub use test::Test;
 /// What the other crates of this workspace need. It is outside of the promise of compatibility.
 #[doc(hidden)]
 pub mod __private {
-    pub use crate::foreign::hazard;
     pub use crate::home::has_home;
     pub use crate::layout::lay_out_entries;
     pub use crate::report::findings::{FindingList, ReplayCommand, listed_findings};

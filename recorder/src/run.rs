@@ -7,7 +7,6 @@ mod copy;
 mod input;
 pub(crate) use input::repeated_input;
 mod interpreter;
-pub(crate) use interpreter::is_interpreter;
 mod program;
 pub(crate) use program::{Workplace, command, print_at_once};
 mod session;

@@ -1,9 +1,9 @@
-//! Decides whether `explore FILE` may run the command that a recording stores.
+//! Decides whether a recording is the user's own, so that commands may run on its files.
 //!
 //! Recordings get attached to bug reports, and their author can write anything into them. So the
 //! evidence is kept outside of the file: `test` and `record` leave the hash of each recording that
 //! they save in the user's state directory. The hash is cryptographic and covers the whole file,
-//! because the command may run a script from among the recorded files.
+//! because a command may run a script from among the recorded files.
 //!
 //! The same holds for the commands in the seed file of a cluster. There the hash covers the cluster file
 //! and its directory, so the plan may be shrunk or edited.
@@ -14,17 +14,14 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use afterimage_recorder::recording::Recording;
-
 use crate::cli::shell_word;
-use crate::error::Error;
 
 /// Notes that this user has just recorded `file`. The recording is of use without that, so a
 /// failure is only reported.
 pub fn remember(file: &Path) {
     if let Err(error) = marker(file).and_then(create) {
         crate::out::print_error(&format!(
-            "cannot note {} as your own ({error}); `explore` will run its command only with \
+            "cannot note {} as your own ({error}); `explore` will run commands on it only with \
              --trust-recording",
             file.display()
         ));
@@ -33,21 +30,6 @@ pub fn remember(file: &Path) {
 
 pub fn is_own_recording(file: &Path) -> bool {
     marker(file).and_then(is_own).unwrap_or(false)
-}
-
-/// Fails unless this user recorded `file`, from which `recording` was loaded.
-pub fn require_own(file: &Path, recording: &Recording) -> Result<(), Error> {
-    if is_own_recording(file) {
-        return Ok(());
-    }
-    let words: Vec<String> = recording.command.iter().map(|word| shown(word)).collect();
-    let what = format!(
-        "without --check or --server, or with --faults, this would run the command stored in the \
-         recording, which you did not make on this machine; if you trust its command and its \
-         files, add --trust-recording. The command: {}",
-        words.join(" ")
-    );
-    Err(Error::in_file(file, what))
 }
 
 /// Notes that this user has asked to run the cluster file with this `text` in `dir`.
@@ -89,7 +71,7 @@ fn is_own(marker: PathBuf) -> io::Result<bool> {
 }
 
 /// A word of a command, with nothing in it that hides or reorders text on a terminal.
-fn shown(word: &str) -> String {
+pub fn shown(word: &str) -> String {
     let mut text = String::new();
     for c in shell_word(word).chars() {
         if c == ' ' || c.is_ascii_graphic() {

@@ -76,6 +76,57 @@ fn nothing_is_written_outside_the_directory() {
 }
 
 #[test]
+fn no_real_file_is_reached_through_a_recorded_link() {
+    let link = |path: &str, target: &str| {
+        format!(r#"{{"op":"symlink","path":"{path}","target":"{target}"}}"#)
+    };
+    let create = |path: &str| CREATE.replace("\"f\"", &format!("\"{path}\""));
+    let to_dir = link("l", "../real");
+    let to_file = link("l", "../real/f");
+    let event = str::to_owned;
+    for events in [
+        vec![to_file.clone(), create("l"), event(WRITE)],
+        vec![to_dir.clone(), create("l/f"), event(WRITE)],
+        vec![to_dir.clone(), link("l/new", "f")],
+        vec![to_dir.clone(), event(r#"{"op":"unlink","path":"l/f"}"#)],
+        vec![
+            to_dir.clone(),
+            event(r#"{"op":"mode","path":"l/f","mode":0}"#),
+        ],
+        vec![
+            to_dir.clone(),
+            event(r#"{"op":"rename","from":"l/f","to":"stolen"}"#),
+        ],
+        vec![
+            event(r#"{"op":"create-dir","path":"d","mode":511}"#),
+            create("d/f"),
+            to_dir,
+            event(r#"{"op":"exchange","a":"d","b":"l"}"#),
+            event(WRITE),
+        ],
+        vec![
+            create("f"),
+            to_file,
+            event(r#"{"op":"rename","from":"l","to":"f"}"#),
+            event(WRITE),
+        ],
+    ] {
+        let shell = with_recording(&Vec::from_iter(events.iter().map(String::as_str)));
+        let list = "find real -printf '%p %m %n %s %C@\\n'";
+        shell.sh(
+            &format!("mkdir real; echo mine > real/f; {list} > before"),
+            0,
+        );
+        let replay = format!("replay a.rec --crash {} --into out", events.len());
+        let status = shell.command(&replay).output().unwrap().status;
+        // A recording that can't be played is refused.
+        assert!(matches!(status.code(), Some(0 | 2)), "{events:?}");
+        shell.sh(&format!("{list} | cmp - before"), 0);
+        shell.sh("grep -rq mine out && exit 1; :", 0);
+    }
+}
+
+#[test]
 fn a_crash_must_lose_what_is_pending() {
     let shell = with_recording(&[CREATE, WRITE, PRINT, SYNC]);
     for (crash, why) in [

@@ -49,7 +49,7 @@ fn a_junit_report_agrees_with_the_exit_status() {
     );
     check(&format!("{explore} --time 1ns"), 3, "no crash state");
     check(
-        "explore recordings/unsynced.rec --check inputs/check",
+        "explore recordings/unsynced.rec --trust-recording --check inputs/check",
         1,
         "--crash",
     );

@@ -41,8 +41,6 @@ pub struct Checking {
 pub(crate) enum LaterSaves {
     #[default]
     Off,
-    /// The command is that of a stranger's recording.
-    Untrusted,
     /// With the program and its arguments.
     Of(Vec<OsString>),
 }

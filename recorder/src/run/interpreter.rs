@@ -51,10 +51,6 @@ fn interpreter(program: &OsStr) -> Option<&'static Interpreter> {
     INTERPRETERS.iter().find(|it| it.names.contains(&name))
 }
 
-pub fn is_interpreter(program: &OsStr) -> bool {
-    interpreter(program).is_some()
-}
-
 /// `from`: where relative paths start.
 pub fn code_paths(program: &OsStr, arguments: &[OsString], from: &Path) -> CodePaths {
     let mut found = CodePaths::default();

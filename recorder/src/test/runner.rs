@@ -6,7 +6,7 @@ use afterimage_disk::explain::Progress;
 use afterimage_disk::shard::Shard;
 
 use super::Test;
-use crate::check::{Check, LaterSaves};
+use crate::check::Check;
 use crate::error::TestError;
 use crate::explore::search_from;
 use crate::faults::FaultSearch;
@@ -42,14 +42,6 @@ impl<'a> Runner<'a> {
 
     pub fn server(mut self, command: &str) -> Self {
         self.test = self.test.with_check(Check::Server(command.to_owned()));
-        self
-    }
-
-    /// The test's command is that of a stranger's recording, so an observer must not run it again.
-    pub fn distrust_program(mut self) -> Self {
-        if let LaterSaves::Of(_) = self.test.checking.later_saves {
-            self.test.checking.later_saves = LaterSaves::Untrusted;
-        }
         self
     }
 

@@ -33,7 +33,8 @@ pub struct TestArgs {
     pub storage: StorageArgs,
     #[command(flatten)]
     pub recorder: super::RecorderArgs,
-    /// Resume the search of a recording that you did not make on this machine, whatever it contains
+    /// Run the check and the program on the files of a resumed recording that you did not make on
+    /// this machine
     #[arg(long, requires = "resume")]
     pub trust_recording: bool,
     /// The program and its arguments. It runs in a new, recorded directory. If an argument
@@ -89,8 +90,9 @@ pub struct ExploreArgs {
     pub search: SearchArgs,
     #[command(flatten)]
     pub storage: StorageArgs,
-    /// Trust a recording that you did not make on this machine: run its command, and run your check
-    /// even if the recording has code, startup files or links that lead out of it
+    /// Trust a recording that you did not make on this machine: run your check on its files. Its
+    /// stored command runs too: without a check, with --faults, and with --observe unless you pass
+    /// --no-later-saves
     #[arg(long)]
     pub trust_recording: bool,
     /// Open the workloads' store with `Store::open`, and not as a cluster's member does

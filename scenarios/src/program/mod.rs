@@ -3,6 +3,7 @@
 //! one crash, and `kill` kills the real program. `afterimage_recorder` does the work.
 
 mod faults;
+mod foreign;
 mod junit;
 mod kill;
 mod named_files;
@@ -15,12 +16,12 @@ mod settings;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use afterimage_recorder::__private::{Runner, hazard};
+use afterimage_recorder::__private::Runner;
 use afterimage_recorder::recording::{BackedRecording, Disks, End, ReadError, Recording};
 use afterimage_recorder::{Limits, RecordError, Test, TestError, name_of, size, succeeded};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::cli::{CrashCheckArgs, ExploreArgs, RecordArgs, TestArgs};
+use crate::cli::{ExploreArgs, RecordArgs, TestArgs};
 use crate::error::Error;
 use crate::out::{Sink, privacy};
 use crate::status::Status;
@@ -59,12 +60,9 @@ pub fn test(args: &TestArgs) -> Result<Status, Error> {
             }
         },
     };
-    if let Some(file) = saved.filter(|_| !args.trust_recording) {
-        if !args.checks.has_check() && !recording.has_copies() {
-            trust::require_own(file, &recording)?;
-        }
-        // A checkpoint names its recording, on whose files the program runs too.
-        require_plain_data(file, &recording, &args.checks, &args.program)?;
+    // A checkpoint names its recording, which may be a stranger's.
+    if let Some(file) = saved.filter(|_| !is_old_or_new && !args.trust_recording) {
+        foreign::require_own_for_resume(file, &args.checks)?;
     }
     let reporter = Reporter {
         recording: &recording,
@@ -115,14 +113,8 @@ pub fn explore(file: &Path, args: &ExploreArgs) -> Result<Status, Error> {
     let mut recording = load(file, args.storage.limits())?;
     let has_new_disks = change_unsynced_max(&mut recording, args.storage.max_unsynced)
         | change_disks(&mut recording, &args.storage.disks, file)?;
-    let runs_stored_command = !args.checks.has_check() && !recording.has_copies();
+    foreign::require_trust(file, &recording, args)?;
     let has_faults = args.search.io.faults.is_some();
-    if (runs_stored_command || has_faults) && !args.trust_recording {
-        trust::require_own(file, &recording)?;
-    }
-    if !args.trust_recording {
-        require_plain_data(file, &recording, &args.checks, &[])?;
-    }
     let stored = has_faults
         .then(|| faults::program_of(&recording, args.storage.limits()))
         .transpose()?;
@@ -140,11 +132,6 @@ pub fn explore(file: &Path, args: &ExploreArgs) -> Result<Status, Error> {
         options: &options,
         earlier: earlier.as_ref(),
     };
-    // Only an observer runs the program unasked, and hashing a large recording takes long.
-    let is_foreign = args.checks.compare.observe.is_some()
-        && !args.trust_recording
-        && !trust::is_own_recording(file);
-    let runner = runner.when(is_foreign, Runner::distrust_program);
     reporter.run(runner.with(program, Runner::program), outputs, &|| {
         if !has_new_disks {
             return Ok(file.to_owned());
@@ -153,33 +140,6 @@ pub fn explore(file: &Path, args: &ExploreArgs) -> Result<Status, Error> {
         let name = plain_name(&[file.with_extension("").into()]);
         save_under_own_name(&recording, &args.search.out.join(name))
     })
-}
-
-/// Fails if the user's check or `program` might run a part of a stranger's recording, or reach a real
-/// file through it.
-fn require_plain_data(
-    file: &Path,
-    recording: &Recording,
-    checks: &CrashCheckArgs,
-    program: &[OsString],
-) -> Result<(), Error> {
-    if checks.is_old_or_new(recording.has_copies()) {
-        return Ok(());
-    }
-    let program = program.join(" ".as_ref());
-    let program = program.to_string_lossy();
-    let commands = [&checks.check, &checks.server, &checks.compare.observe];
-    let commands = commands.into_iter().flatten().map(String::as_str);
-    match hazard(recording, commands.chain([&*program])) {
-        Some(hazard) if !trust::is_own_recording(file) => {
-            let what = format!(
-                "you did not make this recording on this machine, and {hazard}. If you trust its \
-                 files, add --trust-recording"
-            );
-            Err(Error::in_file(file, what))
-        }
-        _ => Ok(()),
-    }
 }
 
 /// Applies `--max-unsynced`, if it is given. Returns whether that changed the recording.

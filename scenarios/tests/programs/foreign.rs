@@ -3,91 +3,90 @@
 use afterimage_prerequisites::require;
 
 use super::Shell;
+use super::reports::assert_has;
 use crate::machine::recorder;
 
 const SAVE: &str = "echo 1 > t; sync t; mv t note; sync .; echo saved";
+const THEIRS: &str = "XDG_STATE_HOME=$PWD/theirs afterimage";
 
-/// Makes `their.rec` with the marker of its author in another place.
-fn record(shell: &Shell, setup: &str, first: &str) {
-    let record = format!("record -o their.rec --setup '{setup}' -- sh -c '{first}{SAVE}'");
-    shell.run_expecting(
-        &format!("XDG_STATE_HOME=$PWD/theirs afterimage {record}"),
-        0,
-    );
-}
-
-#[test]
-fn a_recording_with_more_than_data_needs_trust() {
-    require!(recorder());
-    for (files, named) in [
-        ("echo > cat; chmod +x cat", "\"cat\" is executable"),
-        (
-            "mkdir d; rmdir d; echo > d; chmod +x d",
-            "\"d\" is executable",
-        ),
-        ("echo > json.py", "\"json.py\" for code"),
-        ("echo > a.pkl", "\"a.pkl\" for code"),
-        (r#"printf "\200\004." > a"#, "\"a\" may be a pickle"),
-        (
-            r#"printf "\200" > a; printf "\002" >> a"#,
-            "may be a pickle",
-        ),
-        ("mkdir .git", "\".git\" for code"),
-        ("echo > a; mv a Makefile", "\"Makefile\" for code"),
-        ("ln -s /etc/passwd l", "link \"l\""),
-        ("mkdir d; ln -s ../../x d/l", "link \"d/l\""),
-        ("mkdir d; ln -s .. d/up; ln -s d/up/.. l", "link \"l\""),
-        ("mkdir d; ln -s ../x d/l; mv d/l l", "l\" may lead"),
-        ("echo > filter", "would run its file \"filter\""),
-    ] {
-        let shell = Shell::new();
-        let command = "'echo ran >&3; cat note; false && sh filter; :'";
-        for (setup, first) in [(files, String::new()), (":", format!("{files}; "))] {
-            record(&shell, setup, &first);
-            for option in ["--observe", "--check", "--server"] {
-                let explore = format!("explore their.rec {option} {command} 3> ran");
-                shell.refuses(&explore, 2, named);
-                shell.run_expecting("test ! -s ran", 0);
-            }
-        }
-        let trusted = "explore their.rec --trust-recording --no-later-saves --level 1";
-        shell.run_expecting(
-            &format!("afterimage {trusted} --observe {command} 3> ran"),
-            0,
-        );
-        shell.run_expecting("test -s ran", 0);
-    }
-}
-
-#[test]
-fn plain_data_and_own_recordings_need_no_trust() {
-    require!(recorder());
+/// A shell with `their.rec`, which has only text files. Its program and `./show` write their names
+/// to descriptor 3.
+fn with_their_recording() -> Shell {
     let shell = Shell::new();
-    record(&shell, "mkdir d; chmod 700 d; ln -s ../note d/l", "");
-    shell.script("show", "cat d/l");
-    shell.run_expecting("afterimage explore their.rec --observe 'sh show'", 0);
-    record(
-        &shell,
-        r#"mkdir d; ln -s ../note d/l; printf "\200\001\200\004" > a"#,
-        "",
-    );
-    shell.run_expecting("afterimage explore their.rec --observe 'sh show'", 0);
-    record(&shell, "echo 0 > note; echo > a.py", "");
-    // No command runs on the files.
-    shell.run_expecting("afterimage explore their.rec --old-or-new", 0);
-    let own = "afterimage explore their.rec --observe 'cat note' --no-later-saves";
-    shell.run_expecting(&format!("XDG_STATE_HOME=$PWD/theirs {own}"), 0);
+    shell.script("show", "#!/bin/sh\necho show >&3; cat \"${1:-.}/note\"\n");
+    let program = format!("sh -c 'echo program >&3; {SAVE}'");
+    let record = format!("record -o their.rec --setup 'echo 0 > note' -- {program} 3> /dev/null");
+    shell.run_expecting(&format!("{THEIRS} {record}"), 0);
+    shell
+}
+
+/// What `explore` says on standard error, and the names of the commands that have run.
+#[track_caller]
+fn explore(shell: &Shell, tool: &str, options: &str, status: i32) -> (String, String) {
+    let line = format!("{tool} explore their.rec --level 1 {options} 3> ran");
+    let said = shell.run_expecting(&line, status).stderr;
+    let ran = shell.run_expecting("sort -u ran | xargs", 0).stdout;
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
+    (text(&said), text(&ran))
+}
+
+#[test]
+fn no_command_runs_without_trust_and_the_refusal_shows_what_trust_runs() {
+    require!(recorder());
+    let shell = with_their_recording();
+    let (own, stored) = ("your command ./show", "sh -c 'echo program");
+    let (not_own, not_stored) = ("!your command", "!echo program");
+    for (options, shown, commands) in [
+        ("--integrity", &[not_own, stored][..], "program"),
+        ("--integrity --check ./show", &[own, not_stored], "show"),
+        (
+            "--observe ./show",
+            &[own, stored, "--no-later-saves"],
+            "program show",
+        ),
+        (
+            "--observe ./show --no-later-saves",
+            &[own, not_stored],
+            "show",
+        ),
+        (
+            "--old-or-new --faults eio@rename1",
+            &[not_own, stored],
+            "program",
+        ),
+    ] {
+        let (refusal, ran) = explore(&shell, "afterimage", options, 2);
+        assert_has(&refusal, shown);
+        assert_eq!(ran, "", "{options}");
+        let trusted = format!("{options} --trust-recording");
+        let (said, ran) = explore(&shell, "afterimage", &trusted, 0);
+        assert_eq!(ran, commands, "{options}");
+        let is_unasked = commands.contains("program") && options != "--integrity";
+        assert_eq!(said.contains(stored), is_unasked, "{options}: {said}");
+    }
+    let (refusal, ran) = explore(&shell, "afterimage", "--server ./show", 2);
+    assert_has(&refusal, &[own, not_stored]);
+    assert_eq!(ran, "");
+}
+
+#[test]
+fn old_or_new_and_own_recordings_need_no_trust() {
+    require!(recorder());
+    let shell = with_their_recording();
+    assert_eq!(explore(&shell, "afterimage", "--old-or-new", 0).1, "");
+    let (_, ran) = explore(&shell, THEIRS, "--observe ./show", 0);
+    assert_eq!(ran, "program show");
 }
 
 #[test]
 fn a_checkpoint_does_not_bring_in_a_strangers_files() {
     require!(recorder());
     let shell = Shell::new();
-    let options = "--setup 'echo > json.py' --integrity --check ./stops --json -";
+    let options = "--setup 'echo > text' --integrity --check ./stops --json -";
     let test = |more: &str| format!("test {options} {more} -- sh -c '{SAVE}'");
     shell.script(
         "stops",
-        "#!/bin/sh\n[ -z \"$STOP\" ] || [ -s \"$2\" ] || kill -INT $PPID\ncat \"$1/json.py\"\n",
+        "#!/bin/sh\n[ -z \"$STOP\" ] || [ -s \"$2\" ] || kill -INT $PPID\ncat \"$1/text\"\n",
     );
     let theirs = "STOP=1 XDG_STATE_HOME=$PWD/theirs afterimage";
     let report = shell.json(&format!("{theirs} {}", test("--jobs 1")), 130);

@@ -160,7 +160,7 @@ fn a_warning_is_printed_only_where_an_append_is_not_tested() {
 }
 
 #[test]
-fn a_foreign_program_and_one_that_changes_other_files_run_only_once() {
+fn a_program_runs_again_only_if_it_is_trusted_and_changes_no_other_file() {
     require!(recorder());
     let counts = shell(
         JSONL,
@@ -170,16 +170,11 @@ fn a_foreign_program_and_one_that_changes_other_files_run_only_once() {
     assert_eq!(std::fs::read(counts.path().join("runs")).unwrap(), b"\n");
 
     let shell = shell(JSONL, &twice(ADD_JSON));
-    shell.run_expecting("chmod -x log", 0);
     shell.run_expecting("afterimage record --copy log -o r.rec -- ./program", 0);
     let explore = format!("afterimage explore r.rec --level 1 {OBSERVE}");
     shell.run_expecting(&explore, 1);
     let foreign = format!("XDG_STATE_HOME=$PWD/other {explore}");
-    let report = shell.json(&format!("{foreign} --json -"), 0);
-    assert_has(
-        &report["later_saves"]["not_tested"].to_string(),
-        &["--trust-recording"],
-    );
+    shell.run_expecting(&foreign, 2);
     for shard in 0..2 {
         shell.run(&format!(
             "{foreign} --trust-recording --shard {shard}/2 --json {shard}.json"
