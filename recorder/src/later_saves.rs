@@ -22,37 +22,34 @@ use afterimage_disk::disk::SimFs;
 use afterimage_disk::explain::{CheckError, CheckRequest, Progress, StateChecker, Verdict};
 use afterimage_disk::recording::Outline;
 
-use crate::check::{Check, Checker, Checking, Explore, LaterSaves, Trouble};
+use crate::check::{Check, Checker, Checking, Comparison, Explore, LaterSaves, Trouble};
 use crate::omission::Omission;
 use crate::originals::named;
 use crate::recording::Recording;
 use crate::report::LaterSaveReport;
 use judge::{Judge, Outcome, Runs};
-use rerun::{Rerunner, SavingLines};
+use rerun::{Rerunner, SavingLines, view};
 use sample::{LastEvent, Sampled, Sampler, Tear};
 
 const MANUAL: &str = "docs/io-errors.md#after-a-crash";
 
-/// Why later saves are not tested. Unlike an [`Omission`], it leaves the search complete: a correct
-/// program need not be able to run twice.
+/// Later saves that are not tested, as the user's options say. Unlike an [`Omission`], such a fact
+/// leaves the search complete. A text is that of [`torn_logs`].
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 enum Untested {
-    #[error("saving after a crash tears the end of {0}, unless the check saves too ({MANUAL})")]
+    #[error("saving after a crash{0}, unless the check saves too ({MANUAL})")]
     WrittenCheck(String),
-    #[error("saving after a crash tears the end of {0} (--no-later-saves)")]
+    #[error("saving after a crash{0} (--no-later-saves)")]
     TurnedOff(String),
-    #[error("saving after a crash, where the program also fails on its undamaged files ({0})")]
-    ControlFails(String),
-    #[error("saving after a crash: the program saves nothing new when it is run again")]
-    ControlIdle,
-    #[error("saving after some crashes, on whose files the program fails ({0})")]
-    Refused(String),
+    #[error("saving after a crash (--observe)")]
+    OldOrNew,
+    /// The order of the stores is not recorded, so the sample has no crash between them.
+    #[error("saving after a crash between two stores to a memory map")]
+    Stores,
+    /// That run has neither failed nor removed data, and other crashes of the sample were compared.
     #[error("saving after some crashes: the next run is unlike any run without a crash")]
     Unlike,
 }
-
-/// Makes the reason from the names of the files that the program appends to.
-type UntestedLogs = fn(String) -> Untested;
 
 /// Why the test ends early.
 enum Stop {
@@ -87,6 +84,10 @@ struct Tested {
     /// The kinds of crash after which a run has saved new data, and data that was there already.
     with_new_data: BTreeSet<(LastEvent, Tear)>,
     with_old_data: BTreeSet<(LastEvent, Tear)>,
+    /// The recorded run changes what the observer shows. `VACUUM` does not, and has no save to lose.
+    saves_data: bool,
+    /// A run after a crash has saved nothing that could be compared.
+    has_inconclusive_run: bool,
     has_interrupted_search: bool,
     report: LaterSaveReport,
     untested: BTreeSet<Untested>,
@@ -95,12 +96,18 @@ struct Tested {
     matched: BTreeSet<String>,
 }
 
+impl Tested {
+    fn lacks_comparison(&self) -> bool {
+        self.saves_data && self.has_inconclusive_run && self.report.tried == 0
+    }
+}
+
 /// The result of [`LaterSaveTest`].
 #[derive(Default)]
 pub(crate) struct LaterSaveResult {
-    /// `None` if the program is not run again, and has no log either.
+    /// `None` if the program is only restarted, in place of a check.
     pub report: Option<LaterSaveReport>,
-    pub left_out: BTreeSet<Omission>,
+    pub left_out: Vec<Omission>,
     /// Failures that match a `--known` text.
     pub known: u64,
     /// The texts that they match.
@@ -114,17 +121,18 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
         explore: &'a Explore,
         checking: &'a Checking,
     ) -> Self {
-        let is_observed = checker.oracle.reference_state(0).is_some();
-        let is_written =
-            checking.comparison.is_none() && !matches!(explore.check, Check::Restart(_));
-        let (program, reason): (_, Option<UntestedLogs>) = match &checking.later_saves {
-            _ if is_written => (None, Some(Untested::WrittenCheck)),
-            // The other checks say themselves that they test no data, or no appended file.
-            _ if !is_observed => (None, None),
-            LaterSaves::Off => (None, Some(Untested::TurnedOff)),
-            LaterSaves::Of(program) => (Some(&program[..]), None),
+        let (program, untested) = match (&checking.comparison, &checking.later_saves) {
+            // The report of a mere restart says that no data is tested at all.
+            (None, _) if matches!(explore.check, Check::Restart(_)) => (None, None),
+            (None, _) => (None, Some(Untested::WrittenCheck(torn_logs(recording)))),
+            (Some(Comparison::OldOrNew), _) => (None, Some(Untested::OldOrNew)),
+            (_, LaterSaves::Off) => (None, Some(Untested::TurnedOff(torn_logs(recording)))),
+            (_, LaterSaves::Of(program)) => {
+                let mut events = recording.events.iter();
+                let has_stores = events.any(|event| event.op.page().is_some());
+                (Some(&program[..]), has_stores.then_some(Untested::Stores))
+            }
         };
-        let untested = reason.and_then(|reason| logs(recording).map(reason));
         LaterSaveTest {
             checker,
             recording,
@@ -146,18 +154,19 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
         if !tested.with_old_data.is_subset(&tested.with_new_data) {
             tested.left_out.insert(Omission::LaterSavesRepeat);
         }
-        if tested.report.tried > 0 {
-            // A workload that continues where it stopped has nothing to save near its end.
-            tested.untested.remove(&Untested::ControlIdle);
+        // A workload that continues where it stopped has nothing to save near its end, so one
+        // comparison is enough.
+        if tested.lacks_comparison() && tested.left_out.is_empty() {
+            tested.left_out.insert(Omission::NoLaterSave);
         }
         // One example of each reason is enough.
-        let mut reasons = Vec::from_iter(tested.untested);
-        reasons.dedup_by_key(|reason| std::mem::discriminant(reason));
+        let mut left_out = Vec::from_iter(tested.left_out);
+        left_out.dedup_by_key(|omission| std::mem::discriminant(omission));
         let mut report = tested.report;
-        report.not_tested = reasons.iter().map(ToString::to_string).collect();
+        report.not_tested = tested.untested.iter().map(ToString::to_string).collect();
         Ok(LaterSaveResult {
-            report: (self.program.is_some() || !reasons.is_empty()).then_some(report),
-            left_out: tested.left_out,
+            report: (self.program.is_some() || !tested.untested.is_empty()).then_some(report),
+            left_out,
             known: tested.known,
             matched: tested.matched,
         })
@@ -192,9 +201,13 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
         let profile = self.explore.options.profile;
         let saving_lines = SavingLines::of(self.checker, self.recording, profile)?;
         if tested.queue.is_none() {
+            let data = |acknowledged| view(self.checker, reference(self.checker, acknowledged));
+            tested.saves_data = !data(usize::MAX)?.has_data_of(&data(0)?);
             tested.queue = Some(self.sample(saving_lines)?);
         }
-        if tested.queue.as_ref().is_some_and(VecDeque::is_empty) {
+        let mut queue = tested.queue.take().unwrap_or_default();
+        if self.next(&mut queue, tested).is_none() {
+            tested.queue = Some(queue);
             return Ok(());
         }
         let (checker, recording, explore) = (self.checker, self.recording, self.explore);
@@ -206,9 +219,10 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
             rerunner: Rerunner::new(checker, recording, explore, program, saving_lines)?,
             runs: &mut runs,
         };
-        let mut queue = tested.queue.take().unwrap_or_default();
         let mut result = Ok(());
-        while let Some(state) = queue.front().filter(|_| budget.spent() < until) {
+        while let Some(state) = self.next(&mut queue, tested)
+            && budget.spent() < until
+        {
             match judge
                 .outcome(state)
                 .map(|outcome| self.count(state, outcome, tested))
@@ -240,11 +254,21 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
         let saves = saving_lines
             .iter()
             .flat_map(|lines| [lines.first, lines.last]);
-        let all = sampler
+        let mut all = sampler
             .sample(&Vec::from_iter(saves))
             .map_err(Trouble::Play)?;
-        let is_ours = |state: &Sampled| options.shard.has(state.crash.at);
-        Ok(all.into_iter().filter(is_ours).collect())
+        all.sort_by_key(|state| !options.shard.has(state.crash.at));
+        Ok(all.into())
+    }
+
+    /// The crashes of other shards come last, and are tried only until one gives a comparison.
+    /// Otherwise a shard could be blind where the whole search is not.
+    fn next<'q>(&self, queue: &'q mut VecDeque<Sampled>, tested: &Tested) -> Option<&'q Sampled> {
+        let shard = self.explore.options.shard;
+        if !shard.has(queue.front()?.crash.at) && !tested.lacks_comparison() {
+            queue.clear();
+        }
+        queue.front()
     }
 
     /// Adds an outcome to the result, and says whether to go on with other crashes.
@@ -264,15 +288,20 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
                     .with_old_data
                     .extend(is_essential.then_some(crash_kind));
             }
-            Outcome::Untested(Untested::Unlike) if is_essential => {
+            Outcome::Unlike if is_essential => {
                 tested.left_out.insert(match state.last_event {
                     LastEvent::Acknowledgement => Omission::RestartAfterKillUnlike,
                     _ => Omission::LaterSavesUnlike,
                 });
             }
-            Outcome::Untested(reason) => drop(tested.untested.insert(reason)),
-            Outcome::Hangs(reason) => {
-                tested.untested.insert(reason);
+            Outcome::Unlike => {
+                tested.has_inconclusive_run = true;
+                tested.untested.insert(Untested::Unlike);
+            }
+            Outcome::Idle => tested.has_inconclusive_run = true,
+            Outcome::CannotRun(omission) => drop(tested.left_out.insert(omission)),
+            Outcome::Hangs(omission) => {
+                tested.left_out.insert(omission);
                 return ControlFlow::Break(());
             }
             Outcome::Harmed(harmed) => {
@@ -303,12 +332,15 @@ fn reference<'a>(checker: &'a Checker<'_>, acknowledged: usize) -> &'a SimFs {
     files.expect("only an observer's program is run again")
 }
 
-/// The names of the files that the program appends to.
-fn logs(recording: &Recording) -> Option<String> {
+/// A clause about the files that the program appends to. It is empty if there are none.
+fn torn_logs(recording: &Recording) -> String {
     let outline = Outline::of(recording);
     let appends = appends::appends(recording, &outline).into_iter();
     let paths = BTreeSet::from_iter(appends.map(|event| &outline.steps[event].path));
-    (!paths.is_empty()).then(|| named(paths.into_iter()))
+    if paths.is_empty() {
+        return String::new();
+    }
+    format!(" tears the end of {}", named(paths.into_iter()))
 }
 
 impl StateChecker for LaterSaveTest<'_, '_> {

@@ -155,6 +155,21 @@ pub(crate) enum Omission {
          loss. Make the workload save new records in each run, or pass --no-later-saves"
     )]
     LaterSavesRepeat,
+    #[error(
+        "saving after some crashes: the program also fails when it is run again on undamaged files \
+         ({0}). Make the workload continue where it stopped, or pass --no-later-saves"
+    )]
+    LaterRunFails(String),
+    #[error(
+        "saving after some crashes: the program fails on their files ({0}), and after a clean exit \
+         too. Make the workload continue where it stopped, or pass --no-later-saves"
+    )]
+    LaterRunRefuses(String),
+    #[error(
+        "saving after a crash: no run after one has saved anything that could be compared. Make the \
+         workload save new records in each run, or pass --no-later-saves"
+    )]
+    NoLaterSave,
     #[error("saving after some crashes: the program {0}")]
     LaterSavesChangeOutside(String),
     #[error(
@@ -259,12 +274,14 @@ impl Omission {
         match self {
             // These hide only the loss of acknowledged data, which `--integrity` permits.
             LateOutput | NoCheck | IgnoresAcknowledgements | ShowsNoChange | ShowsNoLoss
+            | NoLaterSave
             | PrintsEarly | SavesAfterLastLine | SavesAfterLine | IgnoresLines => {
                 tests_durability.then_some(GapClass::Blind)
             }
             HiddenStates { .. } | SavesElsewhere { .. } | OpensNothing { .. } | NoReference | NoOldFiles | NoOldFileChanged
             | IgnoresNewFiles(_) | Files(..) | RecoveriesInProcess | RecoveryUnseen | RecoveryFailed
             | RecoveryAsynchronous | LaterSavesUnlike | RestartAfterKillUnlike | LaterSavesRepeat
+            | LaterRunFails(_) | LaterRunRefuses(_)
             | LaterSavesChangeOutside(_) | LaterSavesUnrecorded(_) | NoFaultTarget(_) | FaultsInSetup
             | NotRepeatable(_) | FailsWithoutFault | RestartRejected | RestartFails | RestartHangs
             | SkippedLine | RestartUnlike | RefusedAfterFault(_) | UnseenStores | UnknownClasses => Some(GapClass::Blind),

@@ -17,9 +17,10 @@ use afterimage_disk::recording::quoted;
 use super::leftovers::files_of;
 use super::rerun::{Ending, Rerun, Rerunner, view};
 use super::sample::{LastEvent, Sampled, Tear};
-use super::{Stop, Untested, reference};
+use super::{Stop, reference};
 use crate::check::{Checker, Explore};
 use crate::faults::{Saved, Saves};
+use crate::omission::Omission;
 use crate::recording::Recording;
 
 pub(super) enum Outcome {
@@ -29,9 +30,13 @@ pub(super) enum Outcome {
     /// Nothing is missing, but the run has saved data that was there already.
     SavedAgain,
     Harmed(Box<Harmed>),
-    Untested(Untested),
+    /// No loss is proved, but the run saves other data than its controls.
+    Unlike,
+    /// Even the control saves nothing.
+    Idle,
+    CannotRun(Omission),
     /// Each further run would take as long.
-    Hangs(Untested),
+    Hangs(Omission),
 }
 
 pub(super) struct Harmed {
@@ -118,7 +123,7 @@ impl<'a> Judge<'a, '_> {
             if let Some(how) = control.failure()
                 && !self.works_after_exit()?
             {
-                return Ok(untested(Untested::ControlFails(how), &control));
+                return Ok(cannot_run(Omission::LaterRunFails(how), &control));
             }
         }
         let rerun = self.after_crash(state, Round::First)?;
@@ -132,12 +137,15 @@ impl<'a> Judge<'a, '_> {
             };
             let model = self.control(model_files, Round::First)?;
             if let Some(how) = model.failure() {
-                return Ok(untested(Untested::ControlFails(how), &model));
+                return Ok(cannot_run(Omission::LaterRunFails(how), &model));
             }
             let mut loss = self.destruction(&rerun, &model);
             if loss.is_none() && !rerun.has_succeeded {
                 if !works_after_exit && !self.works_without_tear(state, &rerun)? {
-                    return Ok(untested(Untested::Refused(rerun.exit.clone()), &rerun));
+                    return Ok(cannot_run(
+                        Omission::LaterRunRefuses(rerun.exit.clone()),
+                        &rerun,
+                    ));
                 }
                 loss = Some(refusal(&rerun));
             }
@@ -151,7 +159,7 @@ impl<'a> Judge<'a, '_> {
             },
         };
         let Some(loss) = self.confirmed(state, loss, control_files)? else {
-            return Ok(Outcome::Untested(Untested::Unlike));
+            return Ok(Outcome::Unlike);
         };
         Ok(Outcome::Harmed(Box::new(Harmed {
             loss,
@@ -246,13 +254,13 @@ impl<'a> Judge<'a, '_> {
             // No clean exit leaves the data of an early acknowledgement.
             return Ok(Comparison::Decided(match state.last_event {
                 LastEvent::Acknowledgement => Outcome::Saved,
-                _ => Outcome::Untested(Untested::Unlike),
+                _ => Outcome::Unlike,
             }));
         };
         let control = self.control(origin, Round::First)?;
         if let Some(how) = control.failure() {
-            return Ok(Comparison::Decided(untested(
-                Untested::ControlFails(how),
+            return Ok(Comparison::Decided(cannot_run(
+                Omission::LaterRunFails(how),
                 &control,
             )));
         }
@@ -278,11 +286,11 @@ impl<'a> Judge<'a, '_> {
             is_unlike |= !has_lost_nothing && !self.explore.integrity;
         }
         Ok(Comparison::Decided(if is_unlike {
-            Outcome::Untested(Untested::Unlike)
+            Outcome::Unlike
         } else if self.saves_old_data(control.at_exit())? && self.is_about_data(state)? {
             Outcome::SavedAgain
         } else if !control.saves.values().any(Saves::changes_data) {
-            Outcome::Untested(Untested::ControlIdle)
+            Outcome::Idle
         } else {
             Outcome::Saved
         }))
@@ -391,11 +399,11 @@ impl<'a> Judge<'a, '_> {
     }
 }
 
-fn untested(reason: Untested, run: &Rerun) -> Outcome {
+fn cannot_run(reason: Omission, run: &Rerun) -> Outcome {
     if run.has_timed_out {
         Outcome::Hangs(reason)
     } else {
-        Outcome::Untested(reason)
+        Outcome::CannotRun(reason)
     }
 }
 

@@ -12,7 +12,8 @@ use super::add_new;
 pub struct LaterSaveReport {
     /// After how many crashes the program was run again, and its saves were compared.
     pub tried: u64,
-    /// The saves that could not be tested, with the reasons. A search is complete without them.
+    /// The saves that were not tested, with the reasons. A search is complete without them: gaps
+    /// are in the report's coverage.
     pub not_tested: Vec<String>,
     /// The test of later saves ends at its first finding, but each shard may have one.
     pub findings: Vec<LaterSaveFinding>,

@@ -256,9 +256,6 @@ impl TestReport {
         if let Some(level @ ..4) = self.level {
             not_tried.push(format!("rarer crash states (--level {})", level + 1));
         }
-        if self.later_saves.is_none() && !self.restarts {
-            not_tried.push("saving after a crash".to_owned());
-        }
         not_tried.push("other thread schedules".to_owned());
         not_tried
     }

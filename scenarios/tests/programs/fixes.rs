@@ -127,7 +127,7 @@ fn the_fix_for_a_directory_covers_what_it_takes_over_or_links_to() {
         ),
     );
     follow(
-        "--observe 'cat d/a'",
+        "--observe 'cat d/a' --no-later-saves",
         "mkdir n; echo 4 > n/a; rm -r d; ln -s n d",
         &format!("mkdir n; echo 4 > n/a; [link's target|sync n n/a .;|] ln -s n t; {exchange}"),
     );

@@ -72,7 +72,8 @@ fn a_restart_must_work_after_a_kill_if_it_works_after_an_exit() {
     assert_quiet(&shell("cat log", &format!("rm -rf lock; {saves}")), "");
     // This program can never run twice.
     let once = shell("cat log", &format!("mkdir once; {}", twice(REPLACE)));
-    assert_has(&test(&once, OBSERVE, 0).0, &["Not tested: saving after"]);
+    let (text, _) = test(&once, OBSERVE, 3);
+    assert_has(&text, &["Not tested (blind): saving after"]);
 }
 
 #[test]

@@ -147,15 +147,27 @@ fn times_and_a_record_of_the_recovery_are_no_loss() {
 }
 
 #[test]
-fn a_warning_is_printed_only_where_an_append_is_not_tested() {
+fn the_report_says_so_if_the_options_leave_out_later_saves() {
     require!(recorder());
     let appends = shell(JSONL, &twice(ADD_JSON));
     let warning = "Not tested: saving after a crash tears the end of log";
     for options in ["--check ./count", "--observe ./show --no-later-saves"] {
         assert_has(&test(&appends, options, 0).0, &[warning]);
         let replaces = shell("cat log", &twice(REPLACE));
-        assert_has(&test(&replaces, options, 0).0, &["!saving after"]);
+        let (text, report) = test(&replaces, options, 0);
+        assert_has(&text, &["Not tested: saving after a crash", "!tears"]);
+        assert_eq!(
+            report["later_saves"]["not_tested"]
+                .as_array()
+                .unwrap()
+                .len(),
+            1
+        );
     }
+    let replaces = shell("cat log", &twice(REPLACE));
+    let (text, _) = test(&replaces, "--old-or-new", 0);
+    assert_has(&text, &["Not tested: saving after a crash (--observe)"]);
+    assert_has(&test(&replaces, OBSERVE, 0).0, &["!Not tested: saving"]);
     assert!(include_str!("../../../docs/io-errors.md").contains("# After a crash\n"));
 }
 
@@ -192,4 +204,34 @@ fn the_library_tests_later_saves_too() {
     let (report, _) = test.report().unwrap();
     assert_eq!(report.later_saves.unwrap().findings[0].kind, "lost");
     assert!(test.no_later_saves().run().unwrap().0);
+}
+
+#[test]
+fn a_program_that_cannot_save_again_is_blind_unless_the_user_opts_out() {
+    require!(recorder());
+    let save = format!("{REPLACE}; echo saved");
+    for (first, why) in [
+        ("mkdir once", "continue where it stopped"),
+        ("mkdir once 2> /dev/null || exit 0", "no run after one"),
+    ] {
+        let once = shell("cat log", &format!("{first}; {save}"));
+        let (_, report) = test(&once, OBSERVE, 3);
+        let blind = report["coverage"]["blind"].to_string();
+        assert_has(&blind, &[why, "--no-later-saves"]);
+        test(&once, &format!("{OBSERVE} --no-later-saves"), 0);
+    }
+    let again = shell("cat log", &format!("mkdir -p once; {save}"));
+    test(&again, OBSERVE, 0);
+}
+
+#[test]
+fn no_shard_is_blind_for_a_workload_that_has_nothing_to_save_at_its_end() {
+    require!(recorder());
+    let resumes = format!("while [ $(wc -l < log) -lt 3 ]; do {REPLACE}; wc -l < log; done");
+    let shell = shell("cat log", &resumes);
+    shell.run_expecting("afterimage record --copy log -o r.rec -- ./program", 0);
+    for shard in 0..6 {
+        let explore = format!("afterimage explore r.rec --level 1 {OBSERVE} --shard {shard}/6");
+        shell.run_expecting(&explore, 0);
+    }
 }

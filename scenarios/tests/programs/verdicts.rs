@@ -40,11 +40,14 @@ fn a_pass_says_what_was_tried_and_what_was_not() {
     let options = "--require-complete --check ./has-a --json r.json --html r.html";
     let text = shell.text(&format!("afterimage test {options} -- {SAFE}"), 0);
     let headline = "NOTHING FOUND on ext4-ordered. 4 file operations, ";
-    assert_eq!(text.lines().count(), 5, "{text}");
+    assert_eq!(text.lines().count(), 6, "{text}");
     assert!(text.contains("after 1 of 1 printed line"), "{text}");
     assert!(text.starts_with(headline), "{text}");
     assert!(text.contains("\nNot tested: I/O errors"), "{text}");
-    assert!(!text.contains("saving after a crash"), "{text}");
+    assert!(
+        text.contains("\nNot tested: saving after a crash"),
+        "{text}"
+    );
     assert!(shell.read("r.html").contains(headline));
     let report: Value = serde_json::from_str(&shell.read("r.json")).expect("JSON");
     assert_eq!(report["coverage"]["acknowledgements"], 1);
