@@ -195,17 +195,21 @@ fn missing_line<'t>(found: &str, expected: &'t str, key: fn(&str) -> String) -> 
     })
 }
 
-/// A line without its padding, and with `0` for each word that may be a number or an ID.
+/// A line without its padding, and with `0` for each word that may be a number or an ID. A minus
+/// sign belongs to its number.
 fn outline(line: &str) -> String {
     let mut outline = String::new();
+    let mut follows_sign = false;
     for piece in line.split_inclusive(|c: char| !c.is_alphanumeric()) {
         let word = piece.trim_end_matches(|c: char| !c.is_alphanumeric());
-        outline += if word.contains(char::is_numeric) {
-            "0"
+        if word.contains(char::is_numeric) {
+            outline.truncate(outline.len() - usize::from(follows_sign));
+            outline += "0";
         } else {
-            word
-        };
+            outline += word;
+        }
         outline += piece[word.len()..].trim();
+        follows_sign = piece == "-";
     }
     outline
 }
@@ -226,5 +230,13 @@ mod tests {
             assert_eq!(missing_line(found, expected, outline), missing, "{found}");
         }
         assert_eq!(missing_line("1\n", "1\n2\n", outline), Some("2"));
+    }
+
+    #[test]
+    fn a_sign_is_part_of_a_number_and_a_hyphen_is_not() {
+        assert_eq!(outline("-1|(-25, -3)"), outline("1|(25, 3)"));
+        assert_ne!(outline("2027-2027-01"), outline("2027-01"));
+        assert_ne!(outline("a-1"), outline("a 1"));
+        assert_ne!(outline("-a"), outline("a"));
     }
 }

@@ -74,12 +74,15 @@ pub(super) enum Harm {
 /// runs on those files. A control is often a state of the sample too.
 pub(super) type Runs = BTreeMap<(u64, Round), Arc<Rerun>>;
 
-/// The data may have times or random names in it, so only a second run confirms a difference.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Round {
-    First,
-    Second,
-}
+/// The number of a run among those on the same files, from 0.
+type Round = usize;
+
+/// A loss counts only if so many runs on the crash state have it, and none of as many controls. The
+/// program may save random data. If the crash makes no difference, even a coin splits the runs like
+/// that only once in 4^8 = 65,536 tries.
+const ROUNDS: Round = 8;
+/// The same for a run that hangs, which takes the whole time limit in each round.
+const ROUNDS_OF_HANG: Round = 2;
 
 pub(super) struct Judge<'a, 'c> {
     pub checker: &'a Checker<'c>,
@@ -119,14 +122,14 @@ impl<'a> Judge<'a, '_> {
         }
         let origins = self.origins(state)?;
         if let Some(origin) = origins.first() {
-            let control = self.control(origin, Round::First)?;
+            let control = self.control(origin, /* round */ 0)?;
             if let Some(how) = control.failure()
                 && !self.works_after_exit()?
             {
                 return Ok(cannot_run(Omission::LaterRunFails(how), &control));
             }
         }
-        let rerun = self.after_crash(state, Round::First)?;
+        let rerun = self.after_crash(state, /* round */ 0)?;
         let mut found = None;
         if self.may_have_destroyed(&rerun)? {
             let works_after_exit = self.works_after_exit()?;
@@ -135,7 +138,7 @@ impl<'a> Judge<'a, '_> {
                 Some(origin) if !works_after_exit => origin,
                 _ => self.at_exit(),
             };
-            let model = self.control(model_files, Round::First)?;
+            let model = self.control(model_files, /* round */ 0)?;
             if let Some(how) = model.failure() {
                 return Ok(cannot_run(Omission::LaterRunFails(how), &model));
             }
@@ -174,7 +177,7 @@ impl<'a> Judge<'a, '_> {
     }
 
     fn works_after_exit(&mut self) -> Result<bool, Stop> {
-        let clean = self.control(self.at_exit(), Round::First)?;
+        let clean = self.control(self.at_exit(), /* round */ 0)?;
         Ok(clean.failure().is_none())
     }
 
@@ -214,7 +217,7 @@ impl<'a> Judge<'a, '_> {
 
     fn works_without_tear(&mut self, state: &Sampled, rerun: &Rerun) -> Result<bool, Stop> {
         let may_be_the_tear = state.tear != Tear::None && !rerun.has_timed_out;
-        Ok(may_be_the_tear && self.control(&state.after, Round::First)?.has_succeeded)
+        Ok(may_be_the_tear && self.control(&state.after, /* round */ 0)?.has_succeeded)
     }
 
     /// What a run has destroyed, and `model` has not. The two need not start on the same data.
@@ -257,7 +260,7 @@ impl<'a> Judge<'a, '_> {
                 _ => Outcome::Unlike,
             }));
         };
-        let control = self.control(origin, Round::First)?;
+        let control = self.control(origin, /* round */ 0)?;
         if let Some(how) = control.failure() {
             return Ok(Comparison::Decided(cannot_run(
                 Omission::LaterRunFails(how),
@@ -278,7 +281,7 @@ impl<'a> Judge<'a, '_> {
             if let Some(loss) = loss {
                 return Ok(Comparison::Lacks(loss));
             }
-            let again = self.control(origin, Round::Second)?;
+            let again = self.control(origin, /* round */ 1)?;
             let again = again.saves.get(&ending);
             let is_varying =
                 again.is_none_or(|again| !again.end.view.has_data_of(&theirs.end.view));
@@ -311,7 +314,7 @@ impl<'a> Judge<'a, '_> {
         ours: &Saves,
     ) -> Result<bool, Stop> {
         for origin in origins {
-            let other = self.control(origin, Round::First)?;
+            let other = self.control(origin, /* round */ 0)?;
             let theirs = other.saves.get(&ending).filter(|_| other.has_succeeded);
             if theirs.is_some_and(|theirs| ours.compared_with(theirs) == Saved::Alike) {
                 return Ok(true);
@@ -334,24 +337,51 @@ impl<'a> Judge<'a, '_> {
             || !view(self.checker, &state.after)?.has_data_of(&view(self.checker, &state.before)?))
     }
 
-    /// The loss, if a second run has it too, and a second run on `control_files` does not.
+    /// The loss, if each further run has it too, and the runs on `control_files` agree.
     fn confirmed(
         &mut self,
         state: &Sampled,
         mut loss: Loss,
         control_files: &SimFs,
     ) -> Result<Option<Loss>, Stop> {
-        let control = self.control(control_files, Round::First)?;
-        let again = self.control(control_files, Round::Second)?;
-        if again.failure().is_some() || self.has_loss(&loss, &again, &control) {
-            return Ok(None);
+        let first = self.after_crash(state, /* round */ 0)?;
+        let rounds = if first.has_timed_out {
+            ROUNDS_OF_HANG
+        } else {
+            ROUNDS
+        };
+        for round in 1..rounds {
+            match self.recurs(state, &loss, control_files, round) {
+                Ok(true) => (),
+                Ok(false) => return Ok(None),
+                // A slow program's loss must not pass as a search that was merely stopped.
+                Err(Stop::OutOfTime) if !self.checker.budget.is_cancelled() => {
+                    loss.says += " (no time was left to confirm it)";
+                    break;
+                }
+                Err(stop) => return Err(stop),
+            }
         }
-        if self.checker.budget.left() < self.after_crash(state, Round::First)?.duration {
-            loss.says += " (no time was left to confirm it)";
-            return Ok(Some(loss));
+        Ok(Some(loss))
+    }
+
+    fn recurs(
+        &mut self,
+        state: &Sampled,
+        loss: &Loss,
+        control_files: &SimFs,
+        round: Round,
+    ) -> Result<bool, Stop> {
+        let control = self.control(control_files, /* round */ 0)?;
+        let again = self.control(control_files, round)?;
+        if again.failure().is_some() || self.has_loss(loss, &again, &control) {
+            return Ok(false);
         }
-        let repeat = self.after_crash(state, Round::Second)?;
-        Ok(self.has_loss(&loss, &repeat, &again).then_some(loss))
+        if self.checker.budget.left() < self.after_crash(state, /* round */ 0)?.duration {
+            return Err(Stop::OutOfTime);
+        }
+        let repeat = self.after_crash(state, round)?;
+        Ok(self.has_loss(loss, &repeat, &again))
     }
 
     fn has_loss(&self, loss: &Loss, rerun: &Rerun, control: &Rerun) -> bool {

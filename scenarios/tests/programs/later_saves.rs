@@ -235,3 +235,45 @@ fn no_shard_is_blind_for_a_workload_that_has_nothing_to_save_at_its_end() {
         shell.run_expecting(&explore, 0);
     }
 }
+
+/// Each program stands for one with random data, whose first runs after a crash happen to differ
+/// from those without one.
+#[test]
+fn random_data_is_no_loss() {
+    require!(recorder());
+    let options = format!("{OBSERVE} --allow-write runs");
+    let save = format!("{}; echo saved", REPLACE.replace("new", "row $v"));
+    let count = "$(echo >> ${0%/*}/runs/n; wc -l < ${0%/*}/runs/n)";
+    for (usual, other, unlucky_runs, status) in [
+        ("$(date +%N)", "-$(date +%N)", 1000, 0),
+        ("heads", "tails", 7, 0),
+        // No chance explains this.
+        ("heads", "tails", 1000, 1),
+    ] {
+        let pick =
+            format!("v={usual}; if [ -e t ] && [ {count} -le {unlucky_runs} ]; then v={other}; fi");
+        let shell = shell("cat log", &format!("{pick}; {save}"));
+        shell.run_expecting("mkdir runs", 0);
+        test(&shell, &options, status);
+    }
+}
+
+#[test]
+fn sqlite_passes_with_random_values() {
+    require!(recorder());
+    require!(afterimage_prerequisites::program("sqlite3"));
+    let add = "sqlite3 db 'pragma synchronous=extra; insert into t values(random())'";
+    let shell = shell("sqlite3 db .dump", &twice(add));
+    let setup = "--setup \"sqlite3 db 'create table t(a)'\"";
+    test(&shell, &format!("{setup} {OBSERVE}"), 0);
+}
+
+#[test]
+fn a_lost_record_is_found_among_random_numbers() {
+    require!(recorder());
+    let random = twice(&format!(
+        "i=$(od -An -N2 -td2 /dev/urandom | xargs); {ADD_JSON}"
+    ));
+    let (_, report) = test(&shell(JSONL, &random), OBSERVE, 1);
+    assert_eq!(finding(&report)["kind"], "lost");
+}
