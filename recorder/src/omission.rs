@@ -248,9 +248,8 @@ pub(crate) enum Omission {
     #[error("some I/O faults: {0}")]
     RefusedAfterFault(String),
     #[error(
-        "the loss of mapped pages by a failed sync: the file is synced again, and whether the \
-         program has stored the same bytes again can't be seen. Test only --faults full, or have it \
-         write the file without a map"
+        "the loss of mapped pages by a failed sync: the check fails unless the program stores the \
+         same bytes again before its next sync, which ptrace can't see. Use --recorder fuse"
     )]
     UnseenStores,
 

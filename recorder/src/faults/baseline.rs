@@ -175,6 +175,9 @@ impl<'a> Baseline<'a> {
         }
         let result = body(&mut checks);
         checks.checker.verify()?;
+        if checks.depends_on_unseen_stores {
+            tally.left_out.insert(Omission::UnseenStores);
+        }
         tally.report.checks += checks.count;
         tally.known += checks.checker.set_aside();
         tally.matched.extend(checks.checker.matched());

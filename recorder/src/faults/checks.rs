@@ -1,6 +1,6 @@
 //! Runs the user's check on the states of a run with a fault, each state once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use afterimage_disk::disk::SimFs;
@@ -21,6 +21,8 @@ pub(super) struct Checks<'a> {
     /// By the hashes of the state, and its interval.
     verdicts: BTreeMap<(u64, u64, usize), Verdict>,
     pub count: u64,
+    /// A state fails unless the program has stored the same bytes again, which was not seen.
+    pub depends_on_unseen_stores: bool,
 }
 
 impl<'a> Checks<'a> {
@@ -32,6 +34,7 @@ impl<'a> Checks<'a> {
             restart: None,
             verdicts: BTreeMap::new(),
             count: 0,
+            depends_on_unseen_stores: false,
         }
     }
 
@@ -54,8 +57,24 @@ impl<'a> Checks<'a> {
         moment: &Moment,
         losses: &[Loss],
     ) -> Result<Option<(Loss, Crash, String)>, Stop> {
+        // A failure is proved only if it happens with those stores, and a pass only without them.
+        let saved = states::maybe_stored_again(self.recording, moment.at);
+        let rejected = self.first_rejected_with(moment, losses, &saved)?;
+        if rejected.is_none() && !saved.is_empty() && !self.depends_on_unseen_stores {
+            let without = self.first_rejected_with(moment, losses, &BTreeSet::new())?;
+            self.depends_on_unseen_stores = without.is_some();
+        }
+        Ok(rejected)
+    }
+
+    fn first_rejected_with(
+        &mut self,
+        moment: &Moment,
+        losses: &[Loss],
+        saved: &BTreeSet<usize>,
+    ) -> Result<Option<(Loss, Crash, String)>, Stop> {
         for loss in losses {
-            for crash in moment.crashes(self.recording, *loss) {
+            for crash in moment.crashes(self.recording, *loss, saved) {
                 if let Verdict::Fail(says) = self.verdict(moment, &moment.after(&crash))? {
                     return Ok(Some((*loss, crash, says)));
                 }

@@ -22,13 +22,15 @@ pub(super) fn first_damage(
     let Some(events) = run.error_handling() else {
         return Ok(None);
     };
-    // The search would take those pages for lost.
-    if !states::maybe_stored_again(&run.recording, events.end).is_empty() {
-        return Ok(None);
-    }
+    let may_be_stored = !states::maybe_stored_again(&run.recording, events.end).is_empty();
     let Some(failure) = search(baseline, run, events, tally)? else {
         return Ok(None);
     };
+    // The search takes those pages for lost.
+    if may_be_stored {
+        tally.left_out.insert(Omission::UnseenStores);
+        return Ok(None);
+    }
     // The search without faults may not have got this far.
     let same_step = baseline
         .clean

@@ -18,7 +18,7 @@ use super::launch::FaultRun;
 use super::restart::Restarts;
 use super::saves::{Saved, Saves};
 use super::scan::{Rejected, scan};
-use super::states::{self, Loss};
+use super::states::Loss;
 use super::{Stop, Tally};
 use crate::omission::Omission;
 use crate::run::Run;
@@ -49,10 +49,6 @@ impl<'a> Judge<'a> {
         if run.first.timed_out {
             return Ok(self.ended_badly(run, &run.first, tally));
         }
-        let stored = states::maybe_stored_again(&run.recording, run.recording.events.len());
-        tally
-            .left_out
-            .extend((!stored.is_empty()).then_some(Omission::UnseenStores));
         let (mut all, saves) =
             baseline.with_checker(&run.recording, Some(run), tally, |checks| {
                 let saves = match &self.restarts {

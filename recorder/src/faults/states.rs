@@ -9,6 +9,7 @@ use afterimage_disk::explain::{Crash, Effect};
 use afterimage_disk::recording::{Player, prepare};
 
 use crate::recording::{FileId, Op, Recording};
+use crate::run::Backend;
 
 const SECTOR: u64 = 512;
 const PAGE: u64 = 4096;
@@ -96,8 +97,13 @@ impl Moment {
         self.after(&crash)
     }
 
-    pub(super) fn crashes(&self, recording: &Recording, loss: Loss) -> Vec<Crash> {
-        let saved = maybe_stored_again(recording, self.at);
+    /// `saved`: events that no crash loses.
+    pub(super) fn crashes(
+        &self,
+        recording: &Recording,
+        loss: Loss,
+        saved: &BTreeSet<usize>,
+    ) -> Vec<Crash> {
         let mut pending = self.pending.clone();
         pending.retain(|effect| !saved.contains(&effect.event));
         let mut crash = Crash::kill(self.profile, self.at);
@@ -171,9 +177,11 @@ pub(super) fn failed_sync(recording: &Recording) -> Option<(usize, FileId)> {
 
 /// The stores to a memory map that a failed sync has left out, if a later sync among the first `at`
 /// events has succeeded. The program may have stored the same bytes again, which makes the page
-/// dirty and leaves no event. LMDB does that when it repeats a transaction.
+/// dirty. LMDB does that when it repeats a transaction. FUSE records such a store, but ptrace only
+/// compares the bytes.
 pub(super) fn maybe_stored_again(recording: &Recording, at: usize) -> BTreeSet<usize> {
-    let Some((sync, file)) = failed_sync(recording) else {
+    let failed = failed_sync(recording).filter(|_| Backend::of(recording) == Backend::Ptrace);
+    let Some((sync, file)) = failed else {
         return BTreeSet::new();
     };
     let op = |event: usize| &recording.events[event].op;

@@ -129,7 +129,8 @@ impl Mirror {
                 from += PIECE;
             }
             tree.log.caller = Caller::default(); // The thread that stored is not known.
-            tree.write_back(node, offset, &bytes).map_err(os_error)?;
+            let written = tree.write_changed_sectors(node, offset, &bytes);
+            written.map_err(os_error)?;
         }
         if from > 0 {
             if is_behind {

@@ -6,6 +6,7 @@ use afterimage_recorder::{Outcome, Test};
 use serde_json::{Value, json};
 
 use super::Shell;
+use super::shell::recorders;
 use crate::machine::{ptrace, recorder};
 
 const OLD_OR_NEW: &str = r#"#!/bin/sh
@@ -371,30 +372,41 @@ fn the_library_injects_faults_too() {
 }
 
 #[test]
-fn a_mapped_page_may_have_been_stored_again_unseen() {
+fn a_sync_after_a_failed_one_saves_only_the_mapped_pages_that_are_stored_again() {
     require!(recorder());
-    require!(afterimage_prerequisites::program("python3"));
-    let program = |on_error| {
+    require!(program("python3"));
+    let saving = |on_error| {
         format!(
             "exec python3 -c \"
 import mmap, os
 map = mmap.mmap(os.open('data', os.O_RDWR), 0)
-def save(): map[:3] = b'new'; map.flush()
-try: save()
+def store(at, text): map[at:at + len(text)] = text; map.flush()
+try: store(0, b'new')
 except OSError: {on_error}
 print('saved')\""
         )
     };
-    let options = format!("{REPLACES} --faults fsync");
-    for retry in ["save()", "map.flush()"] {
-        let blind = test(&program(retry), &options, 3)["coverage"]["blind"].to_string();
-        assert!(blind.contains("mapped pages"), "{blind}");
+    let two_pages = "--setup 'printf %-8192s old > data' --check ./old-or-new --faults fsync";
+    for recorder in recorders() {
+        // The status with FUSE, which sees each store, and with ptrace.
+        for (on_error, statuses) in [
+            ("store(0, b'new')", [0, 3]),
+            ("store(4096, b' ')", [1, 3]),
+            ("map.flush()", [1, 3]),
+            ("pass", [1, 1]),
+            (
+                "os.write(os.open('data', os.O_RDWR), b'new'); map.flush()",
+                [0, 0],
+            ),
+        ] {
+            let status = statuses[usize::from(recorder == "ptrace")];
+            let options = format!("{two_pages} --recorder {recorder}");
+            let report = test(&saving(on_error), &options, status);
+            match status {
+                1 => assert_eq!(findings(&report), ["power-cut: fsync data"]),
+                3 => assert!(left_out(&report).contains("mapped pages"), "{report}"),
+                _ => (),
+            }
+        }
     }
-    let writes = "f = os.open('data', os.O_RDWR); os.write(f, b'new'); os.fsync(f)";
-    let without_map = program("save()").replace("map[:3] = b'new'; map.flush()", writes);
-    test(&without_map, &options, 0);
-    assert_eq!(
-        findings(&test(&program("pass"), &options, 1)),
-        ["power-cut: fsync data"]
-    );
 }

@@ -1,5 +1,6 @@
 //! Asks the fault hook about a call, before the back end lets it take effect.
 
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 
 use fuser::{Errno, RenameFlags};
@@ -8,7 +9,7 @@ use rustix::fs::FallocateFlags;
 use super::{New, Result, Tree};
 use crate::capture::node::Kind;
 use crate::capture::{Call, CallKind, Decision, FaultHook, space};
-use crate::recording::Op;
+use crate::recording::{FileId, Op};
 
 /// A directory's node, and a name in it.
 pub type Name<'a> = (u64, &'a OsStr);
@@ -54,6 +55,8 @@ pub struct Faults {
     pub with_reads: bool,
     /// The hook has killed the program. Its other processes can change nothing while they die.
     pub is_killed: bool,
+    /// The files of which a sync has failed.
+    pub failed_syncs: BTreeSet<FileId>,
 }
 
 impl Faults {
@@ -111,6 +114,7 @@ impl Tree {
                     && let Ok(file) = self.file_id(node)
                 {
                     self.log.push(Op::SyncFailed { file });
+                    self.faults.failed_syncs.insert(file);
                 }
                 Err(Errno::from_i32(errno))
             }

@@ -16,6 +16,11 @@ use crate::recording::{Allocate, By, Detail, FileId, Op};
 /// A disk writes this many bytes completely or not at all.
 const SECTOR: usize = 512;
 
+const MAPPED: WriteInfo = WriteInfo {
+    by: By::Map,
+    continues: false,
+};
+
 impl Tree {
     pub fn read(&self, ino: u64, offset: u64, len: u64) -> Result<Vec<u8>> {
         Ok(self.content(ino)?.read(&self.log.bytes, offset, len))
@@ -58,14 +63,20 @@ impl Tree {
         Ok(())
     }
 
-    /// Records pages of a memory map that the kernel wrote back. These are whole pages, even if the
-    /// program has changed only one byte. So only the sectors that differ are recorded.
+    /// Records pages of a memory map that the kernel wrote back, because the program has stored to
+    /// them. After a failed sync, even a store of the same bytes matters: it makes the page dirty
+    /// again, so that the next sync writes it.
     pub fn write_back(&mut self, ino: u64, offset: u64, bytes: &[u8]) -> Result<()> {
+        if self.faults.failed_syncs.contains(&self.file_id(ino)?) {
+            return self.write(ino, offset, bytes, MAPPED);
+        }
+        self.write_changed_sectors(ino, offset, bytes)
+    }
+
+    /// Records the sectors in which these mapped pages differ from the file. The program may have
+    /// changed only one byte.
+    pub fn write_changed_sectors(&mut self, ino: u64, offset: u64, bytes: &[u8]) -> Result<()> {
         let before = self.read(ino, offset, bytes.len() as u64)?;
-        let info = WriteInfo {
-            by: By::Map,
-            continues: false,
-        };
         let sectors = (0..).step_by(SECTOR).zip(bytes.chunks(SECTOR));
         let mut changed = sectors
             .map(|(start, sector)| start..start + sector.len())
@@ -76,7 +87,7 @@ impl Tree {
             while let Some(next) = changed.next_if(|next| next.start == run.end) {
                 run.end = next.end;
             }
-            self.write(ino, offset + run.start as u64, &bytes[run], info)?;
+            self.write(ino, offset + run.start as u64, &bytes[run], MAPPED)?;
         }
         Ok(())
     }
