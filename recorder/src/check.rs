@@ -17,6 +17,7 @@ mod old_or_new;
 mod oracle;
 mod patch;
 mod place;
+mod probe;
 mod process;
 mod runner;
 mod server;

@@ -46,6 +46,12 @@ pub(crate) enum Omission {
          --integrity"
     )]
     IgnoresAcknowledgements,
+    #[error(
+        "durability: the check passes even if all that follows the first save is lost. Make the \
+         check verify each line of ACKS. If the later lines stand for no data, print them to \
+         standard error. To test only consistency, pass --integrity"
+    )]
+    IgnoresLaterAcknowledgements,
 
     // `--observe` and `--old-or-new`.
     #[error(
@@ -274,7 +280,8 @@ impl Omission {
             // These hide only the loss of acknowledged data, which `--integrity` permits.
             LateOutput | NoCheck | IgnoresAcknowledgements | ShowsNoChange | ShowsNoLoss
             | NoLaterSave
-            | PrintsEarly | SavesAfterLastLine | SavesAfterLine | IgnoresLines => {
+            | PrintsEarly | SavesAfterLastLine | SavesAfterLine | IgnoresLines
+            | IgnoresLaterAcknowledgements => {
                 tests_durability.then_some(GapClass::Blind)
             }
             HiddenStates { .. } | SavesElsewhere { .. } | OpensNothing { .. } | NoReference | NoOldFiles | NoOldFileChanged

@@ -3,15 +3,12 @@
 use afterimage_disk::disk::SimFs;
 use afterimage_disk::explain::Finding;
 
-use super::compare::replay;
 use super::executor::{Cache, Executor};
 use super::oracle::{Attempt, Caveats, Halt, Oracle};
+use super::probe::ignored_lines;
 use super::{Check, Trouble, Verdict};
 use crate::omission::Omission;
 use crate::recording::Recording;
-
-/// The probe tries the check after so many of the first printed lines, and of the last ones.
-const PROBED_LINES_MAX: usize = 8;
 
 pub(super) struct WrittenCheck<'a> {
     pub check: &'a Check,
@@ -39,23 +36,11 @@ impl<'a> Oracle<'a> for WrittenCheck<'a> {
         }
     }
 
-    /// A check that works rejects the initial files once something is acknowledged. Several lines
-    /// are tried, because the program may delete what it has saved.
     fn probe(&self, recording: &Recording) -> Result<Option<Omission>, Trouble> {
-        let lines = recording.printed().count();
-        if lines == 0 || matches!(self.check, Check::Restart(_)) {
+        if matches!(self.check, Check::Restart(_)) {
             return Ok(None);
         }
-        let mut initial = None;
-        replay(recording, 0, |_, disk| initial = Some(disk.fork())).map_err(Trouble::Play)?;
-        let initial = initial.expect("a replay begins with the initial files");
-        let is_probed = |line: &usize| *line <= PROBED_LINES_MAX || lines - line < PROBED_LINES_MAX;
-        for acknowledged in (1..=lines).rev().filter(is_probed) {
-            if !self.executor.accepts(&initial, acknowledged)? {
-                return Ok(None);
-            }
-        }
-        Ok(Some(Omission::IgnoresAcknowledgements))
+        ignored_lines(&self.executor, recording)
     }
 
     fn caveats(&self, _findings: &[Finding]) -> Result<Caveats, Trouble> {

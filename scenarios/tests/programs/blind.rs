@@ -76,6 +76,32 @@ fn a_check_must_miss_what_was_acknowledged() {
 }
 
 #[test]
+fn a_check_must_miss_more_than_the_first_save() {
+    require!(recorder());
+    let shell = Shell::new();
+    shell.script("exists", "#!/bin/sh\n! grep -q saved $2 || [ -s $1/f ]\n");
+    shell.script(
+        "counts",
+        "#!/bin/sh\n[ \"$(cat $1/f || echo 0)\" -ge $(grep -c saved $2) ]\n",
+    );
+    let write = |script: &str| shell.script("program", &format!("#!/bin/sh\n{SAVE}\n{script}\n"));
+    for (start, end) in [(":", ":"), ("touch g; echo opened", "echo done")] {
+        write(&format!(
+            "{start}; save 1; echo saved 1; echo 2 > t; sync t; mv t f; echo saved 2; {end}"
+        ));
+        assert_blind(&shell, "--check ./exists", "./program", "the first save");
+        assert_sees(&shell, "--check ./exists --integrity", "./program");
+        shell.test(&format!("{QUICK} --check ./counts"), "./program", 1);
+    }
+    write("save 1; echo saved 1; save 2; echo saved 2");
+    assert_sees(&shell, "--check ./counts", "./program");
+    for no_data in ["touch closed; echo done", "save 1; echo saved 1"] {
+        write(&format!("save 1; echo saved 1; {no_data}"));
+        assert_sees(&shell, "--check ./exists", "./program");
+    }
+}
+
+#[test]
 fn an_acknowledgement_must_follow_its_save() {
     require!(recorder());
     let shell = Shell::new();

@@ -79,6 +79,6 @@ fn is_one_line_ahead(observer: &Observer<'_>) -> bool {
 }
 
 /// Lines that differ only in their numbers are of one kind.
-fn kind_of(line: &str) -> String {
+pub fn kind_of(line: &str) -> String {
     line.replace(char::is_numeric, "")
 }

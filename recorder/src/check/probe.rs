@@ -1,0 +1,68 @@
+//! Shows a written check files that lack acknowledged data, to learn whether it would notice a loss.
+//!
+//! A check that works rejects the initial files once a save is acknowledged, and the files of that
+//! first save once another is. Several lines are tried, because the program may delete what it has saved.
+
+use afterimage_disk::disk::{Kind, Profile, SimFs};
+
+use super::Trouble;
+use super::executor::Executor;
+use super::observe::kind_of;
+use crate::omission::Omission;
+use crate::recording::{Player, Recording, prepare};
+use crate::tmpdir;
+
+/// The check is tried after so many of the first printed lines, and of the last ones.
+const PROBED_LINES_MAX: usize = 8;
+
+/// The gap, if the check accepts the loss of all saves, or of all but the first.
+pub(super) fn ignored_lines(
+    executor: &Executor<'_>,
+    recording: &Recording,
+) -> Result<Option<Omission>, Trouble> {
+    let lines = Vec::from_iter(recording.printed());
+    if lines.is_empty() {
+        return Ok(None);
+    }
+    // Without a crash, all profiles show the same files.
+    let disk = prepare(recording, Profile::EXT4_ORDERED).map_err(Trouble::Play)?;
+    let mut stale = disk.fork();
+    let mut player = Player::new(recording, &disk).map_err(Trouble::Play)?;
+    // The line after which `stale` was taken, once that is no longer the initial state.
+    let mut first_save = None;
+    let mut gap = Some(Omission::IgnoresAcknowledgements);
+    let mut printed = 0;
+    for (index, event) in recording.events.iter().enumerate() {
+        player.play_event(index).map_err(Trouble::Play)?;
+        printed += usize::from(event.op.is_print());
+        let is_probed = printed <= PROBED_LINES_MAX || lines.len() - printed < PROBED_LINES_MAX;
+        if !event.op.is_print() || !is_probed {
+            continue;
+        }
+        let line = lines[printed - 1];
+        let has_changed = contents(&disk) != contents(&stale);
+        match (first_save, executor.accepts(&stale, printed)?) {
+            (None, true) => (),
+            (None, false) => {
+                gap = None;
+                if has_changed {
+                    (stale, first_save) = (disk.fork(), Some(line));
+                }
+            }
+            (Some(first), true) => {
+                // A last line such as `done` stands for no data, even if it follows a checkpoint.
+                let is_farewell = printed == lines.len() && kind_of(line) != kind_of(first);
+                if has_changed && !is_farewell {
+                    gap = Some(Omission::IgnoresLaterAcknowledgements);
+                }
+            }
+            (Some(_), false) => return Ok(None),
+        }
+    }
+    Ok(gap)
+}
+
+fn contents(disk: &SimFs) -> Vec<(String, Kind)> {
+    let entries = tmpdir::visible_entries(disk).into_iter();
+    entries.map(|entry| (entry.path, entry.kind)).collect()
+}
