@@ -45,6 +45,7 @@ pub(crate) use jobs::{JobRecorder, WITHOUT_NAMESPACES};
 pub(crate) use message::Rejection;
 pub(crate) use runner::{CheckRunner, ProgramRun};
 pub use settings::Explore;
+pub(crate) use stale_locks::LockAge;
 pub(crate) use view::{View, Viewer};
 
 /// How to check the files that a crash left in `DIR`. `ACKS` is a file with the lines that the

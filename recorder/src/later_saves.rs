@@ -22,7 +22,7 @@ use afterimage_disk::disk::SimFs;
 use afterimage_disk::explain::{CheckError, CheckRequest, Progress, StateChecker, Verdict};
 use afterimage_disk::recording::Outline;
 
-use crate::check::{Check, Checker, Checking, Comparison, Explore, LaterSaves, Trouble};
+use crate::check::{Check, Checker, Checking, Comparison, Explore, LaterSaves, LockAge, Trouble};
 use crate::omission::Omission;
 use crate::originals::named;
 use crate::recording::Recording;
@@ -218,6 +218,7 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
             explore,
             rerunner: Rerunner::new(checker, recording, explore, program, saving_lines)?,
             runs: &mut runs,
+            lock_age: LockAge::AfterReboot,
         };
         let mut result = Ok(());
         while let Some(state) = self.next(&mut queue, tested)

@@ -17,7 +17,7 @@ use afterimage_disk::recording::{FileNames, Outline};
 use afterimage_disk::shard::Shard;
 
 use crate::capture::notes::Note;
-use crate::check::{Checker, Executor, Explore, Trouble, trouble_in};
+use crate::check::{Checker, Executor, Explore, LockAge, Trouble, trouble_in};
 use crate::omission::Omission;
 use crate::recording::Recording;
 use crate::state_recorder::{Recorded, StateRecorder};
@@ -199,11 +199,12 @@ impl RecoveryRecorder<'_, '_> {
         let names = is_kill.then(|| FileNames::at(self.program, crash.at));
         // This state has already passed. The check is run only to record its file operations.
         let (files, limit) = (&self.executor.files, self.check_limit);
-        let (seen, recovery) = self
-            .states
-            .record(&state.disk, names.as_ref(), |dir, runner| {
-                files.run_in(dir.path(), runner, promised, limit)
-            })?;
+        let (seen, recovery) = self.states.record(
+            &state.disk,
+            names.as_ref(),
+            LockAge::AfterReboot,
+            |dir, runner| files.run_in(dir.path(), runner, promised, limit),
+        )?;
         if !self.checker.oracle.may_end_with(&seen.verdict, promised) {
             // It may have needed an operation that the recorder refuses, or more time.
             self.left_out.insert(Omission::RecoveryFailed);

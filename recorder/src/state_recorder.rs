@@ -10,7 +10,7 @@ use afterimage_disk::disk::{Entry, Kind, SimFs};
 use afterimage_disk::recording::FileNames;
 
 use crate::capture::Changes;
-use crate::check::{CheckRunner, Executor, JobRecorder, Trouble};
+use crate::check::{CheckRunner, Executor, JobRecorder, LockAge, Trouble};
 use crate::layout::lay_out;
 use crate::originals::Originals;
 use crate::outside::Outside;
@@ -93,11 +93,12 @@ impl<'a, 'c> StateRecorder<'a, 'c> {
         &mut self,
         state: &SimFs,
         names: Option<&FileNames>,
+        lock_age: LockAge,
         run: impl FnOnce(&Dir<'_>, &mut CheckRunner<'c>) -> Result<T, Trouble>,
     ) -> Result<(T, Option<StateChanges>), Trouble> {
         let locks = &self.executor.files.locks;
-        let rebooted = locks.after_reboot(state, &state.entries());
-        let state = rebooted.as_ref().unwrap_or(state);
+        let aged = locks.aged(state, &state.entries(), lock_age);
+        let state = aged.as_ref().unwrap_or(state);
         let (mut before, data) = files(state, names);
         let has_tmpdir = self.recorded == Recorded::Program && tmpdir::is_recorded(self.program);
         before.extend(has_tmpdir.then(|| Existing {

@@ -1,17 +1,27 @@
-//! Makes the locks that a crash has left as old as they would be after a reboot.
+//! Makes the locks that a crash has left as old as they would be after a reboot, or after a
+//! restart that follows a kill at once.
 //!
 //! Many libraries take over a lock whose modification time is some seconds old. With its recorded time,
 //! such a lock would expire during the search, and the check's answer would depend on when it runs.
 //! Other files keep their times, because programs such as git and make store or compare them.
 
 use std::collections::BTreeSet;
+use std::time::UNIX_EPOCH;
 
 use afterimage_disk::__private::{backdate, is_named_like_a_lock};
 use afterimage_disk::disk::{Entry, SimFs};
 
+use crate::capture::node::now;
 use crate::recording::{Op, Recording};
 
 const REBOOT_S: i64 = 60;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum LockAge {
+    AfterReboot,
+    /// Its holder was killed just now.
+    Fresh,
+}
 
 /// The paths that are named like a lock, and that the program removes again.
 pub(crate) struct Locks<'a>(BTreeSet<&'a str>);
@@ -27,12 +37,24 @@ impl<'a> Locks<'a> {
         Locks(removed.filter(|path| is_named_like_a_lock(path)).collect())
     }
 
-    /// A copy of the disk with older locks, or `None` if its `entries` have no lock.
-    pub fn after_reboot(&self, disk: &SimFs, entries: &[Entry]) -> Option<SimFs> {
-        let mut older = None;
+    pub fn are_among(&self, entries: &[Entry]) -> bool {
+        entries.iter().any(|entry| self.0.contains(&*entry.path))
+    }
+
+    /// A copy of the disk with locks of this age, or `None` if its `entries` have no lock.
+    pub fn aged(&self, disk: &SimFs, entries: &[Entry], age: LockAge) -> Option<SimFs> {
+        let mut aged = None;
         for lock in entries.iter().filter(|entry| self.0.contains(&*entry.path)) {
-            backdate(older.get_or_insert_with(|| disk.fork()), lock.id, REBOOT_S);
+            let seconds = match (age, disk.attributes(lock.id).stat) {
+                (LockAge::Fresh, Some(stat)) => {
+                    let now_s = now().duration_since(UNIX_EPOCH).unwrap_or_default();
+                    // One more, so that its fraction of a second is not in the future.
+                    stat.mtime.0.saturating_sub(now_s.as_secs() as i64 - 1)
+                }
+                _ => REBOOT_S,
+            };
+            backdate(aged.get_or_insert_with(|| disk.fork()), lock.id, seconds);
         }
-        older
+        aged
     }
 }

@@ -13,7 +13,7 @@ use afterimage_disk::disk::{Entry, SimFs};
 use tempfile::TempDir;
 
 use super::observe::Observation;
-use super::stale_locks::Locks;
+use super::stale_locks::{LockAge, Locks};
 use super::state_dir::StateDir;
 use super::{CheckRunner, Trouble};
 use crate::recording::{Recording, Rights};
@@ -97,7 +97,7 @@ impl<'a> StateFiles<'a> {
         // when it gets the next state, and then delete some of them by name.
         let state = self.states.fetch_add(1, Ordering::Relaxed);
         let dir = self.root.path().join(format!("state-{state}"));
-        let rebooted = self.locks.after_reboot(disk, entries);
+        let rebooted = self.locks.aged(disk, entries, LockAge::AfterReboot);
         let disk = rebooted.as_ref().unwrap_or(disk);
         let written = slot.files.write(disk, entries, &self.rights, &dir);
         written.map_err(|source| self.cannot_write(source))?;

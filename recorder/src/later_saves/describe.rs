@@ -8,6 +8,7 @@ use super::MANUAL;
 use super::judge::{Harm, Harmed};
 use super::rerun::Ending;
 use super::sample::{LastEvent, Sampled, Tear};
+use crate::check::LockAge;
 use crate::originals;
 use crate::recording::{Op, Recording};
 use crate::report::LaterSaveFinding;
@@ -43,6 +44,10 @@ pub(super) fn finding(recording: &Recording, state: &Sampled, harmed: &Harmed) -
     (diagnostic.evidence).extend(steps.map(|step| EvidenceLine::new(step, "")));
     if loss.harm == Harm::NoRestart && harmed.works_after_exit {
         diagnostic.note("note", "the same restart works after a clean exit");
+    }
+    if harmed.lock_age == LockAge::Fresh {
+        let text = "the restart follows the kill at once. With an older lock, it saves";
+        diagnostic.note("note", text);
     }
     let new = state.leftovers.iter().filter(|(_, how)| how.is_new());
     let new = Vec::from_iter(new.map(|(path, _)| path.as_str()));

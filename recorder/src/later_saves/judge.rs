@@ -18,7 +18,7 @@ use super::leftovers::files_of;
 use super::rerun::{Ending, Rerun, Rerunner, view};
 use super::sample::{LastEvent, Sampled, Tear};
 use super::{Stop, reference};
-use crate::check::{Checker, Explore};
+use crate::check::{Checker, Explore, LockAge};
 use crate::faults::{Saved, Saves};
 use crate::omission::Omission;
 use crate::recording::Recording;
@@ -32,7 +32,7 @@ pub(super) enum Outcome {
     Harmed(Box<Harmed>),
     /// No loss is proved, but the run saves other data than its controls.
     Unlike,
-    /// Even the control saves nothing.
+    /// There is no save to compare.
     Idle,
     CannotRun(Omission),
     /// Each further run would take as long.
@@ -45,6 +45,7 @@ pub(super) struct Harmed {
     /// The kill that does the harm without the tear of the sampled crash, if it does.
     pub kill: Option<Sampled>,
     pub works_after_exit: bool,
+    pub lock_age: LockAge,
 }
 
 enum Comparison {
@@ -70,9 +71,9 @@ pub(super) enum Harm {
     NoRestart,
 }
 
-/// The runs so far, by the hash of the files that they started on, and by their number among the
-/// runs on those files. A control is often a state of the sample too.
-pub(super) type Runs = BTreeMap<(u64, Round), Arc<Rerun>>;
+/// The runs so far, by the hash of the files that they started on, the age of their locks, and their
+/// number among such runs. A control is often a state of the sample too.
+pub(super) type Runs = BTreeMap<(u64, LockAge, Round), Arc<Rerun>>;
 
 /// The number of a run among those on the same files, from 0.
 type Round = usize;
@@ -90,6 +91,8 @@ pub(super) struct Judge<'a, 'c> {
     pub explore: &'a Explore,
     pub rerunner: Rerunner<'a, 'c>,
     pub runs: &'a mut Runs,
+    /// For the runs on a crash state.
+    pub lock_age: LockAge,
 }
 
 impl<'a> Judge<'a, '_> {
@@ -107,7 +110,28 @@ impl<'a> Judge<'a, '_> {
                 Err(trouble @ Stop::Trouble(_)) => return Err(trouble),
             }
         }
+        if matches!(outcome, Outcome::Saved | Outcome::SavedAgain)
+            && let Some(harmed) = self.harm_of_fresh_locks(state)?
+        {
+            return Ok(Outcome::Harmed(harmed));
+        }
         Ok(outcome)
+    }
+
+    /// A supervisor restarts a killed program before its lock expires. The program may then wait or
+    /// fail, but not report a save that it skips. Waiting is slow, so only one kill is tried like that.
+    fn harm_of_fresh_locks(&mut self, state: &Sampled) -> Result<Option<Box<Harmed>>, Stop> {
+        let is_tried = self.runs.keys().any(|(_, age, _)| *age == LockAge::Fresh);
+        if is_tried || state.tear != Tear::None || !self.rerunner.has_locks(&state.disk) {
+            return Ok(None);
+        }
+        self.lock_age = LockAge::Fresh;
+        let outcome = self.outcome_as_sampled(state);
+        self.lock_age = LockAge::AfterReboot;
+        Ok(match outcome? {
+            Outcome::Harmed(harmed) => Some(harmed),
+            _ => None,
+        })
     }
 
     fn outcome_as_sampled(&mut self, state: &Sampled) -> Result<Outcome, Stop> {
@@ -130,6 +154,9 @@ impl<'a> Judge<'a, '_> {
             }
         }
         let rerun = self.after_crash(state, /* round */ 0)?;
+        if self.lock_age == LockAge::Fresh && !rerun.has_succeeded {
+            return Ok(Outcome::Idle);
+        }
         let mut found = None;
         if self.may_have_destroyed(&rerun)? {
             let works_after_exit = self.works_after_exit()?;
@@ -169,6 +196,7 @@ impl<'a> Judge<'a, '_> {
             rerun,
             kill: None,
             works_after_exit: std::ptr::eq(control_files, self.at_exit()),
+            lock_age: self.lock_age,
         })))
     }
 
@@ -398,7 +426,7 @@ impl<'a> Judge<'a, '_> {
     }
 
     fn control(&mut self, files: &SimFs, round: Round) -> Result<Arc<Rerun>, Stop> {
-        self.run(files, round, /* retries */ false)
+        self.run(files, round, /* retries */ false, LockAge::AfterReboot)
     }
 
     /// A user tries again after an error. The failed save may have buried the torn record, so that
@@ -408,11 +436,18 @@ impl<'a> Judge<'a, '_> {
             &state.disk,
             round,
             /* retries */ state.tear != Tear::None,
+            self.lock_age,
         )
     }
 
-    fn run(&mut self, files: &SimFs, round: Round, retries: bool) -> Result<Arc<Rerun>, Stop> {
-        let key = (files.image_hash(), round);
+    fn run(
+        &mut self,
+        files: &SimFs,
+        round: Round,
+        retries: bool,
+        lock_age: LockAge,
+    ) -> Result<Arc<Rerun>, Stop> {
+        let key = (files.image_hash(), lock_age, round);
         if let Some(known) = self.runs.get(&key) {
             return Ok(known.clone());
         }
@@ -423,7 +458,7 @@ impl<'a> Judge<'a, '_> {
             let usual = successes.map(|run| run.duration).min().unwrap_or_default();
             limit = limit.saturating_add(usual).saturating_mul(2);
         }
-        let rerun = Arc::new(self.rerunner.run(files, limit, retries)?);
+        let rerun = Arc::new(self.rerunner.run(files, limit, retries, lock_age)?);
         self.runs.insert(key, rerun.clone());
         Ok(rerun)
     }

@@ -11,7 +11,7 @@ use afterimage_disk::disk::{Profile, SimFs};
 
 use super::leftovers::{Files, files_of};
 use super::{Stop, reference};
-use crate::check::{Checker, Executor, Explore, ProgramRun, Trouble, View};
+use crate::check::{Checker, Executor, Explore, LockAge, ProgramRun, Trouble, View};
 use crate::faults::{Point, Saves, moment, moments};
 use crate::omission::Omission;
 use crate::recording::{End, Recording};
@@ -145,25 +145,35 @@ impl<'a, 'c> Rerunner<'a, 'c> {
         })
     }
 
+    pub fn has_locks(&self, disk: &SimFs) -> bool {
+        self.executor.files.locks.are_among(&disk.entries())
+    }
+
     pub fn end(self) -> Result<(), Trouble> {
         self.states.end()
     }
 
     /// With `retries`, a run that fails is repeated on the files that it has left, within the same
     /// `limit`. Like a check, a run may go on for one `--check-limit` after the end of the search.
-    pub fn run(&mut self, disk: &SimFs, limit: Duration, retries: bool) -> Result<Rerun, Stop> {
+    pub fn run(
+        &mut self,
+        disk: &SimFs,
+        limit: Duration,
+        retries: bool,
+        lock_age: LockAge,
+    ) -> Result<Rerun, Stop> {
         let budget = self.checker.budget;
         let start = view(self.checker, disk)?;
         let overrun = budget.limit_of_repeat(self.explore.check_limit);
         let overrun = overrun.ok_or(Stop::OutOfTime)?;
         let allowed = limit.min(budget.left().saturating_add(overrun));
         let has_timed_out = |run: &ProgramRun| run.end == Some(End::Stopped);
-        let mut attempt = self.attempt(disk, allowed)?;
+        let mut attempt = self.attempt(disk, allowed, lock_age)?;
         let mut first_exit = None;
         if retries && !self.has_succeeded(&attempt.run) && !has_timed_out(&attempt.run) {
             let left = self.endings(&attempt)?.remove(0).disk;
             let first = attempt.run;
-            attempt = self.attempt(&left, allowed.saturating_sub(first.duration))?;
+            attempt = self.attempt(&left, allowed.saturating_sub(first.duration), lock_age)?;
             attempt.run.duration += first.duration;
             first_exit = Some(first.ending);
         }
@@ -186,14 +196,20 @@ impl<'a, 'c> Rerunner<'a, 'c> {
         end.is_some_and(|end| *end != End::Stopped && is_usual(end))
     }
 
-    fn attempt(&mut self, disk: &SimFs, limit: Duration) -> Result<Attempt, Stop> {
+    fn attempt(
+        &mut self,
+        disk: &SimFs,
+        limit: Duration,
+        lock_age: LockAge,
+    ) -> Result<Attempt, Stop> {
         let (program, recording) = (self.program, self.recording);
         let ((run, seen_at), changes) = self.executor.alone(|| {
-            self.states.record(disk, /* names */ None, |dir, runner| {
-                let output = dir.output().map_err(Trouble::Play)?;
-                let run = runner.program(program, recording, dir.path(), &output, limit)?;
-                Ok((run, runner.seen(dir.path()).display().to_string()))
-            })
+            self.states
+                .record(disk, /* names */ None, lock_age, |dir, runner| {
+                    let output = dir.output().map_err(Trouble::Play)?;
+                    let run = runner.program(program, recording, dir.path(), &output, limit)?;
+                    Ok((run, runner.seen(dir.path()).display().to_string()))
+                })
         })?;
         // The signal that cancels the search may have killed the program.
         if self.checker.budget.is_cancelled() {

@@ -60,6 +60,21 @@ fn a_lock_that_a_crash_has_left_is_backdated_and_other_files_keep_their_times() 
 }
 
 #[test]
+fn a_fresh_lock_may_stop_the_next_save_but_not_skip_it() {
+    require!(recorder());
+    let is_fresh = "[ -n \"$(find . -name log.lock -newermt '40 seconds ago')\" ]";
+    let guarded = |if_fresh: &str| {
+        let save = format!("mkdir -p log.lock; {REPLACE}; rmdir log.lock; echo saved");
+        let program = format!("if {is_fresh}; then {if_fresh}; fi; {save}");
+        shell("cat log", &program)
+    };
+    let (text, report) = test(&guarded("echo saved; exit"), OBSERVE, 1);
+    assert_eq!(finding(&report)["kind"], "lost");
+    assert_has(&text, &["the restart follows the kill at once"]);
+    test(&guarded("echo locked >&2; exit 1"), OBSERVE, 0);
+}
+
+#[test]
 fn a_reader_that_forgives_only_a_torn_end_fails_after_the_next_save() {
     require!(recorder());
     let show = "head -n $(wc -l < log) log | tail -n +2 | tr '\\0' '?' | grep -v '?.*}$' > t || :
