@@ -16,6 +16,7 @@ mod explore;
 mod faults;
 mod handover;
 mod home;
+mod inputs;
 #[doc(hidden)]
 pub mod kill;
 mod later_saves;
@@ -90,9 +91,11 @@ pub use test::Test;
 #[doc(hidden)]
 pub mod __private {
     pub use crate::home::has_home;
+    pub use crate::inputs::{Input, Inputs};
     pub use crate::layout::lay_out_entries;
     pub use crate::report::findings::{FindingList, ReplayCommand, listed_findings};
     pub use crate::report::text::TextOptions;
+    pub use crate::sandbox::is_optional_cache;
     pub use crate::scratch::ScratchDir;
     pub use crate::seccomp::{Only, filter_except, install_filter};
     pub use crate::source::atomics::atomic_offsets;

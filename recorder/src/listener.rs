@@ -17,6 +17,7 @@ use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::Pid;
 
 use crate::handover;
+use crate::inputs::LOOKUPS;
 use crate::outside::Outside;
 use crate::sandbox::Sandbox;
 use crate::seccomp::{self, ARCHS, Hold, IS_X86, NO_SECCOMP, Only, filter, native};
@@ -118,8 +119,8 @@ impl Listener {
     }
 
     /// The filter for the supervisor of a job, whose checks inherit it.
-    pub fn filter_for_job() -> Vec<sock_filter> {
-        filter(holds_of_job(), SECCOMP_RET_USER_NOTIF)
+    pub fn filter_for_job(sandbox: &Sandbox) -> Vec<sock_filter> {
+        filter(holds_of_job(sandbox), SECCOMP_RET_USER_NOTIF)
     }
 
     /// Serves that filter. `supervisor` has installed it, and has not started a check yet.
@@ -129,7 +130,7 @@ impl Listener {
         sandbox: Arc<Sandbox>,
     ) -> io::Result<Self> {
         let (socket, ours) = UnixStream::pair()?;
-        let restarter = start_restarter(supervisor, holds_of_job());
+        let restarter = start_restarter(supervisor, holds_of_job(&sandbox));
         seccomp::wake_in_turn(&listener);
         let answer =
             move |held: &seccomp_notif| sandbox.answer(&Caller::new(held.pid), Call::held(held)?);
@@ -170,8 +171,14 @@ fn other_changes() -> impl Iterator<Item = Hold> {
     changes.chain(ioctls).map(native)
 }
 
-fn holds_of_job() -> Vec<Hold> {
-    let opens = ALWAYS.iter().chain(OPENS).copied().map(native);
+fn holds_of_job(sandbox: &Sandbox) -> Vec<Hold> {
+    let lookups = LOOKUPS.iter().filter(|_| sandbox.inputs.is_some());
+    let opens = ALWAYS
+        .iter()
+        .chain(OPENS)
+        .chain(lookups)
+        .copied()
+        .map(native);
     opens.chain(other_changes()).collect()
 }
 

@@ -23,6 +23,7 @@ use std::{fmt, io};
 use rustix::fs::{Access, access};
 
 use crate::home::{RealHome, UserPlaces};
+use crate::inputs::Inputs;
 use crate::originals::named;
 use crate::scratch::{ScratchDir, remove_entry};
 use crate::tracee::changes::{Change, changes, read_real_link};
@@ -62,6 +63,8 @@ pub struct SandboxOptions {
     pub is_off: bool,
     /// The tested directory is the home already, so `--home` is no remedy.
     pub has_home: bool,
+    /// Collects the real paths that the commands look up.
+    pub inputs: Option<Arc<Inputs>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -122,6 +125,9 @@ pub struct Sandbox {
     rules: Rules,
     /// Without symbolic links.
     writable: Vec<PathBuf>,
+    /// Those of them that belong to the test, also as they were named.
+    own: Vec<PathBuf>,
+    pub inputs: Option<Arc<Inputs>>,
     /// The commands' `$TMPDIR`.
     tmpdir: ScratchDir,
     shared: SharedTemp,
@@ -176,8 +182,10 @@ impl SandboxOptions {
         let is_root = rustix::process::geteuid().is_root();
         let mode = if is_root { 0o1777 } else { 0o700 };
         fs::set_permissions(tmpdir.path(), Permissions::from_mode(mode))?;
+        let mut own_dirs = Vec::new();
         for dir in own.iter().chain([&tmpdir.path()]) {
             writable.push(dir.canonicalize()?);
+            own_dirs.extend([dir.to_path_buf(), dir.canonicalize()?]);
         }
         let user = UserPlaces {
             home: RealHome::find(&[]),
@@ -193,6 +201,8 @@ impl SandboxOptions {
         Ok(Some(Arc::new(Sandbox {
             rules,
             writable,
+            own: own_dirs,
+            inputs: self.inputs.clone(),
             tmpdir,
             shared,
             user: (!self.has_home).then_some(user),
@@ -244,10 +254,13 @@ impl Sandbox {
 
     /// The result of a call that must not run. An error is its negated number.
     pub fn answer(&self, caller: &Caller, call: Call) -> Option<i64> {
+        if let Some(inputs) = &self.inputs {
+            inputs.note_call(caller, call, &self.own);
+        }
         let mut refused = Vec::new();
         for (path, change) in changes(caller, call, &|path| self.read_link(caller, path)) {
             match self.ruling(&path, change) {
-                Ruling::Permitted => (),
+                Ruling::Permitted => self.note_written(&path),
                 Ruling::Impossible => return None,
                 Ruling::CrossDevice => return Some(-i64::from(libc::EXDEV)),
                 Ruling::Refused => refused.push(path),
@@ -258,6 +271,14 @@ impl Sandbox {
             lock(&self.refused).insert(first);
         }
         Some(-i64::from(libc::EROFS))
+    }
+
+    fn note_written(&self, path: &Path) {
+        if let Some(inputs) = &self.inputs
+            && !self.own.iter().any(|dir| path.starts_with(dir))
+        {
+            inputs.note_written(path);
+        }
     }
 
     fn read_link(&self, caller: &Caller, path: &Path) -> Option<PathBuf> {

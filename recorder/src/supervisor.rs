@@ -139,7 +139,7 @@ impl Supervisor {
     ) -> io::Result<Arc<Self>> {
         let (ours, theirs) = UnixStream::pair()?;
         let listened = sandbox.filter(|_| !is_traced);
-        let filter = listened.map(|_| Listener::filter_for_job());
+        let filter = listened.map(|sandbox| Listener::filter_for_job(sandbox));
         let confinement = child::Confinement {
             namespaces,
             rules: sandbox.map(|sandbox| sandbox.rules()),

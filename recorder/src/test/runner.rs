@@ -1,5 +1,6 @@
 //! Runs a test from its recording to its report, for [`Test`] and for the command line alike.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use afterimage_disk::explain::Progress;
@@ -11,6 +12,7 @@ use crate::error::TestError;
 use crate::explore::search_from;
 use crate::faults::FaultSearch;
 use crate::home::has_home;
+use crate::inputs::Inputs;
 use crate::recording::{BackedRecording, Recording};
 use crate::report::TestResult;
 use crate::resume::Resume;
@@ -26,6 +28,7 @@ pub enum Stage<'a> {
 pub struct Runner<'a> {
     test: Test,
     earlier: Resume,
+    inputs: Option<Arc<Inputs>>,
     stop: &'a AtomicBool,
 }
 
@@ -36,6 +39,7 @@ impl<'a> Runner<'a> {
         Runner {
             test,
             earlier,
+            inputs: None,
             stop,
         }
     }
@@ -72,6 +76,12 @@ impl<'a> Runner<'a> {
         self
     }
 
+    /// Has `inputs` collect what the checks of the crash states look up.
+    pub fn watch_inputs(mut self, inputs: Arc<Inputs>) -> Self {
+        self.inputs = Some(inputs);
+        self
+    }
+
     pub fn record(&self) -> Result<BackedRecording, RecordError> {
         let mut program = self.test.program.clone();
         program.sandbox = self.test.checking.sandbox.clone();
@@ -97,7 +107,10 @@ impl<'a> Runner<'a> {
             on_progress(Stage::Crashes(done));
             !self.stop.load(Ordering::Relaxed) && done.findings < explore.options.findings_max
         };
-        let mut result = search_from(recording, &first, &checking, &self.earlier, &go_on)?;
+        // No checkpoint has a verdict of a run with a fault.
+        let mut watched = checking.clone();
+        watched.sandbox.inputs.clone_from(&self.inputs);
+        let mut result = search_from(recording, &first, &watched, &self.earlier, &go_on)?;
         let on_fault = &mut |tried, all| on_progress(Stage::Faults { tried, all });
         let runs = faults.map(|faults| faults.run(&mut result, self.stop, on_fault));
         Ok((result, runs.transpose()?.unwrap_or_default()))

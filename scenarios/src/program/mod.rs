@@ -2,6 +2,7 @@
 //! simulates power cuts in that recording, and `test` does both. `replay` writes out the files of
 //! one crash, and `kill` kills the real program. `afterimage_recorder` does the work.
 
+mod dependencies;
 mod faults;
 mod foreign;
 mod junit;

@@ -62,7 +62,7 @@ fn words(texts: &[OsString]) -> BTreeSet<String> {
     words
 }
 
-fn hash(path: &Path) -> io::Result<String> {
+pub fn hash(path: &Path) -> io::Result<String> {
     let mut hasher = blake2b_simd::Params::new().hash_length(16).to_state();
     match File::open(path) {
         Ok(mut file) => drop(io::copy(&mut file, &mut hasher)?),

@@ -3,12 +3,12 @@
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use afterimage_disk::explain::GapClass;
 use afterimage_disk::lines::safe_for_logs;
 use afterimage_disk::numbers::grouped;
-use afterimage_recorder::__private::{ReplayCommand, Runner, Stage, TextOptions};
+use afterimage_recorder::__private::{Inputs, ReplayCommand, Runner, Stage, TextOptions};
 use afterimage_recorder::recording::Recording;
 use afterimage_recorder::{Outcome, TestError, TestReport, TestResult, Trouble};
 
@@ -79,6 +79,8 @@ impl Reporter<'_> {
         let (recording, args) = (self.recording, self.args);
         let earlier = self.earlier.map(|file| file.search_of(recording));
         let runner = runner.resume(earlier.transpose()?.unwrap_or_default());
+        let inputs = Arc::new(Inputs::default());
+        let runner = runner.watch_inputs(inputs.clone());
         let searched = runner.search(recording, &progress_line(recording));
         let (mut result, fault_runs) = match searched {
             Ok(searched) => searched,
@@ -103,7 +105,7 @@ impl Reporter<'_> {
                 "the rest of the search, which a signal interrupted",
             );
         }
-        self.save(&mut result, ensure_saved);
+        self.save(&mut result, &inputs, ensure_saved);
         faults::save(&mut result.report, &fault_runs, &args.out);
         let report = &result.report;
         write!(
@@ -135,7 +137,7 @@ impl Reporter<'_> {
     }
 
     /// Saves the recordings that the findings refer to, and what it takes to resume the search.
-    fn save(&self, result: &mut TestResult<'_>, ensure_saved: EnsureSaved<'_>) {
+    fn save(&self, result: &mut TestResult<'_>, inputs: &Inputs, ensure_saved: EnsureSaved<'_>) {
         let (report, recovery) = (&mut result.report, result.found.second.failed.as_ref());
         let mut later_saves = report.later_saves.iter();
         let has_findings = !result.found.explained.findings.is_empty()
@@ -153,7 +155,20 @@ impl Reporter<'_> {
         let recovery = recovery.map(|it| save_under_own_name(&it.recording, &stem));
         report.recovery_file = recovery.and_then(if_saved).map(text);
         if let Some(search) = result.resume.take().filter(|_| !report.complete) {
-            match ResumeFile::save(search, self.recording, &file, self.options, &self.args.out) {
+            let (options, args) = (self.options, self.args);
+            let saved = ResumeFile::dependencies(self.earlier, inputs, options, args).and_then(
+                |dependencies| {
+                    ResumeFile::save(
+                        search,
+                        dependencies,
+                        self.recording,
+                        &file,
+                        options,
+                        &args.out,
+                    )
+                },
+            );
+            match saved {
                 Ok(path) => report.resume_file = Some(text(path)),
                 // The verdict stands without it.
                 Err(error) => {

@@ -1,17 +1,20 @@
 //! `--resume`: the file in which a stopped search leaves its passed checks for the next one.
 //!
 //! A verdict holds only for the check that gave it. So the file has a hash of the options that
-//! define the check and the program, and of each file that they name.
+//! define the check and the program, and of each file that they name. It also has the
+//! [`Dependencies`] of the check. If one of those has changed, the search starts over.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+use afterimage_recorder::__private::Inputs;
 use afterimage_recorder::Resume;
 use afterimage_recorder::recording::Recording;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::dependencies::Dependencies;
 use super::named_files::named_files;
 use crate::cli::{CrashCheckArgs, OldOrNewArgs, SearchArgs, TestArgs};
 use crate::error::Error;
@@ -29,6 +32,8 @@ pub struct Definition {
     commands: Vec<OsString>,
     pub rule: Option<OldOrNewArgs>,
     has_released_rule: bool,
+    /// Why the given checkpoint is not used.
+    starts_over: Option<String>,
 }
 
 impl Definition {
@@ -77,7 +82,8 @@ impl Definition {
     pub fn note(&self) -> Option<String> {
         let note = "an earlier version began this search, so it keeps that version's rule, which \
                     is now --allow-backups. Start again without --resume for the stricter one";
-        self.has_released_rule.then(|| note.to_owned())
+        let of_rule = self.has_released_rule.then(|| note.to_owned());
+        of_rule.or_else(|| self.starts_over.clone())
     }
 
     fn hash(&self) -> String {
@@ -96,6 +102,16 @@ fn hash(options: &str) -> String {
     hex(xxh3_64(options.as_bytes()))
 }
 
+/// The absolute paths that this command writes, with the files behind its standard streams.
+#[allow(clippy::disallowed_methods)] // The command line's own files are real.
+fn outputs(args: &SearchArgs) -> Vec<PathBuf> {
+    let reports = [&args.json.path, &args.junit.path, &args.html];
+    let named = reports.into_iter().flatten().chain([&args.out]);
+    let streams = ["/proc/self/fd/1", "/proc/self/fd/2"].map(std::fs::read_link);
+    let all = named.map(std::path::absolute).chain(streams);
+    all.flatten().collect()
+}
+
 #[derive(Serialize, Deserialize)]
 pub struct ResumeFile {
     resume: u32,
@@ -104,6 +120,9 @@ pub struct ResumeFile {
     options: String,
     files: BTreeMap<String, String>,
     search: Resume,
+    /// `None` if the check runs no command, and in a file of version 0.1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    dependencies: Option<Dependencies>,
 }
 
 impl ResumeFile {
@@ -123,10 +142,35 @@ impl ResumeFile {
         }
         let now = options.files()?;
         let mut names = now.keys().chain(file.files.keys());
-        match names.find(|name| now.get(*name) != file.files.get(*name)) {
-            Some(name) => refuse(&format!("{name} has changed since that search")),
-            None => Ok(Some(file)),
+        if let Some(name) = names.find(|name| now.get(*name) != file.files.get(*name)) {
+            return refuse(&format!("{name} has changed since that search"));
         }
+        let doubt = match &file.dependencies {
+            _ if options.rule.is_some() => None,
+            None => Some("the checkpoint does not say which files its check has read".to_owned()),
+            Some(dependencies) => (dependencies.first_change(&outputs(args)))
+                .map(|what| format!("{what} has changed since the earlier search began")),
+        };
+        options.starts_over = doubt.map(|why| format!("the search started over, because {why}"));
+        Ok(options.starts_over.is_none().then_some(file))
+    }
+
+    /// The dependencies of a search that has resumed `earlier`. `None` if its check runs no command.
+    pub fn dependencies(
+        earlier: Option<&Self>,
+        inputs: &Inputs,
+        options: &Definition,
+        args: &SearchArgs,
+    ) -> Result<Option<Dependencies>, Error> {
+        if options.rule.is_some() {
+            return Ok(None);
+        }
+        if args.sandbox.no_sandbox {
+            let why = "with --no-sandbox, a change of the check's files would go unnoticed";
+            return Err(Error::Other(why.to_owned()));
+        }
+        let earlier = earlier.and_then(|file| file.dependencies.as_ref());
+        Dependencies::of(inputs, earlier, &outputs(args)).map(Some)
     }
 
     fn parse(text: &str) -> Result<Self, String> {
@@ -154,6 +198,7 @@ impl ResumeFile {
     /// Returns the path of the new file.
     pub fn save(
         search: Resume,
+        dependencies: Option<Dependencies>,
         recording: &Recording,
         recording_file: &Path,
         options: &Definition,
@@ -166,6 +211,7 @@ impl ResumeFile {
             options: options.hash(),
             files: options.files()?,
             search,
+            dependencies,
         };
         let text =
             serde_json::to_string(&file).map_err(|error| Error::in_file(recording_file, error))?;
@@ -184,9 +230,13 @@ mod tests {
 
     #[test]
     fn format_1_is_read_and_written() {
-        let text = include_str!("../../tests/golden/resume-1.json").trim_end();
-        let file = ResumeFile::parse(text).unwrap();
-        assert_eq!(serde_json::to_string(&file).unwrap(), text);
+        for text in [
+            include_str!("../../tests/golden/resume-1.json"),
+            include_str!("../../tests/golden/resume-1-dependencies.json"),
+        ] {
+            let file = ResumeFile::parse(text).unwrap();
+            assert_eq!(serde_json::to_string(&file).unwrap(), text.trim_end());
+        }
         let newer = ResumeFile::parse(r#"{"resume":2}"#).err().unwrap();
         assert!(newer.contains("format 2"), "{newer}");
     }

@@ -82,14 +82,15 @@ fn old_or_new_and_own_recordings_need_no_trust() {
 fn a_checkpoint_does_not_bring_in_a_strangers_files() {
     require!(recorder());
     let shell = Shell::new();
-    let options = "--setup 'echo > text' --integrity --check ./stops --json -";
+    let options = "--setup 'echo > text' --integrity --allow-write . --check ./stops --json -";
     let test = |more: &str| format!("test {options} {more} -- sh -c '{SAVE}'");
     shell.script(
         "stops",
-        "#!/bin/sh\n[ -z \"$STOP\" ] || [ -s \"$2\" ] || kill -INT $PPID\ncat \"$1/text\"\n",
+        "#!/bin/sh\n[ -s \"$2\" ] || ! mkdir once || kill -INT $PPID\ncat \"$1/text\"\n",
     );
-    let theirs = "STOP=1 XDG_STATE_HOME=$PWD/theirs afterimage";
-    let report = shell.json(&format!("{theirs} {}", test("--jobs 1")), 130);
+    let report = shell.json(&format!("afterimage {}", test("--jobs 1")), 130);
+    // Now the recording is not known as the user's own.
+    shell.run_expecting("rm -r state", 0);
     let resume = format!("--resume {}", report["resume_file"].as_str().unwrap());
     shell.refuses(&test(&resume), 2, "--trust-recording");
     let trusted = test(&format!("{resume} --trust-recording"));

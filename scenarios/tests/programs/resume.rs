@@ -7,12 +7,13 @@ use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Shell;
+use super::reports::assert_has;
 use crate::machine::recorder;
 
-/// Counts its runs, and interrupts the command at the fifth. The file `pid` tells it whom.
+/// Counts its runs, and interrupts the command at the fifth. Descriptor 3 tells it whom.
 const INTERRUPTS: &str = "#!/bin/sh
 echo >> \"$RUNS\"
-[ \"$(wc -l < \"$RUNS\")\" != 5 ] || kill -INT \"$(cat pid)\"
+[ \"$(wc -l < \"$RUNS\")\" != 5 ] || kill -INT \"$(cat <&3)\"
 exec ./check \"$@\"
 ";
 
@@ -24,7 +25,7 @@ fn a_stopped_search_is_resumed_without_its_passed_checks() {
     let command = |options: &str, program: &str| {
         format!(
             "echo $$ > pid; export RUNS=$PWD/runs AFTERIMAGE_NO_NAMESPACES=1; exec afterimage test \
-             --jobs 1 --allow-write . --check \"'./it interrupts'\" --json - {options} -- {program}"
+             --jobs 1 --allow-write . --check \"'./it interrupts'\" --json - {options} -- {program} 3< pid"
         )
     };
     let runs = || fs::read(shell.path().join("runs")).unwrap().len();
@@ -68,6 +69,84 @@ fn a_stopped_search_is_resumed_without_its_passed_checks() {
     );
     shell.script("it interrupts", "#!/bin/sh\nexit 1\n");
     refuses(&resume, "./save sync sync", "./it interrupts has changed");
+}
+
+/// Checks the files with the module `rule`, and interrupts the command at its eighth run.
+const IMPORTS: &str = "import os, signal, sys, rule
+for line in sys.stdin:
+    with open('runs/n', 'a') as runs:
+        runs.write('.')
+    if os.path.getsize('runs/n') == 8:
+        if 'EDITS' in os.environ:
+            print('ready', file=open('runs/ready', 'w'), flush=True)
+            open('runs/edited').read()
+        os.kill(int(os.read(3, 20)), signal.SIGINT)
+    print(rule.verdict(*line.rstrip().split('\\t')), flush=True)
+";
+const RULE: &str = "import subprocess
+def verdict(*files): return 'lost' if subprocess.call(['./check', *files], stdout=2) else 'ok'
+";
+
+#[test]
+fn a_search_starts_over_if_anything_that_its_check_has_read_has_changed() {
+    require!(recorder());
+    require!(afterimage_prerequisites::program("python3"));
+    let edit = "echo '# edited' >> lib/rule.py";
+    let during = format!(
+        "export EDITS=1; mkfifo runs/ready runs/edited; (cat runs/ready; {edit}; : > runs/edited) >&2 &"
+    );
+    for (first, then, changed) in [
+        ("", "touch lib/rule.py;", None),
+        ("", "export SSH_TTY=other;", None),
+        // Python does not open the source of a compiled module.
+        ("", &*format!("{edit};"), Some("lib/rule.py")),
+        ("", "echo >> check;", Some("/check")),
+        ("", "cp lib/rule.py .;", Some("rule.py")),
+        ("", "export STRICT=1;", Some("the variable STRICT")),
+        (&during, "export EDITS=1;", Some("lib/rule.py")),
+    ] {
+        let shell = Shell::new();
+        shell.run_expecting("mkdir lib runs state; touch pid", 0);
+        shell.script("serve.py", IMPORTS);
+        shell.script("lib/rule.py", RULE);
+        shell.run_expecting("python3 -m compileall -q lib", 0);
+        let report = |before: &str, options: &str, name: &str, status| {
+            let line = format!(
+                "{before} echo $$ > pid; export PYTHONPATH=$PWD/lib AFTERIMAGE_NO_NAMESPACES=1; \
+                 exec afterimage test --jobs 1 --level 1 --allow-write runs --json {name} {options} \
+                 --server 'python3 serve.py' -- ./save sync sync 3< pid"
+            );
+            shell.run_expecting(&line, status);
+            serde_json::from_slice::<Value>(&fs::read(shell.path().join(name)).unwrap()).unwrap()
+        };
+        let stopped = report(first, "", "1.json", 130);
+        let resume = format!("--resume {}", stopped["resume_file"].as_str().unwrap());
+        let notes = report(then, &resume, "2.json", 0)["notes"].to_string();
+        match changed {
+            None => assert_has(&notes, &["resumed with", "!started over"]),
+            Some(what) => assert_has(&notes, &["!resumed with", &format!("{what} has changed")]),
+        }
+    }
+}
+
+#[test]
+fn no_verdict_is_kept_without_the_files_that_its_check_has_read() {
+    require!(recorder());
+    let shell = Shell::new();
+    shell.run_expecting("afterimage record -o a.rec -- ./save sync sync", 0);
+    let explore = |more: &str| format!("afterimage explore a.rec --check ./check --json - {more}");
+    let unwatched = shell.json(&explore("--max-memory 64K --no-sandbox"), 3);
+    assert!(unwatched.get("resume_file").is_none());
+    let stopped = shell.json(&explore("--max-memory 64K"), 3);
+    let path = shell.path().join(stopped["resume_file"].as_str().unwrap());
+    let mut file: Value = serde_json::from_slice(&fs::read(path).unwrap()).unwrap();
+    file.as_object_mut()
+        .unwrap()
+        .remove("dependencies")
+        .unwrap();
+    shell.script("released", &file.to_string());
+    let report = shell.json(&explore("--resume released"), 0);
+    assert_has(&report["notes"].to_string(), &["started over"]);
 }
 
 #[test]
