@@ -99,6 +99,7 @@ impl Listener {
                 outside.originals.require_none()?;
             }
             outside.set_blind();
+            outside.admit_all_users()?;
         }
         let answer = move |held: &seccomp_notif| {
             see(held);

@@ -20,6 +20,7 @@ use crate::home::UserPlaces;
 use crate::lock;
 use crate::originals::{CACHES, Originals, Stamp, is_in_cache, named};
 use crate::sandbox::{Sandbox, SandboxOptions, is_optional_cache};
+use crate::scratch::access::{Right, admit_all, follow_switch};
 use crate::tracee::changes::{Change, ReadLink, changes, read_real_link, resolve};
 use crate::tracee::{Call, Caller, in_modern_form};
 
@@ -83,6 +84,16 @@ impl Outside {
         self.user.as_ref().is_some_and(|user| user.is_in_home(path))
     }
 
+    /// The temporary directory of the back end.
+    fn scratch(&self) -> &Path {
+        self.inside.parent().unwrap_or(&self.inside)
+    }
+
+    /// For a program whose calls nothing sees.
+    pub fn admit_all_users(&self) -> io::Result<()> {
+        admit_all(self.scratch(), Right::Enter)
+    }
+
     pub fn set_blind(&self) {
         lock(&self.seen).is_blind = true;
     }
@@ -94,6 +105,7 @@ impl Outside {
             Some(_) => in_dir(path),
             None => read_real_link(path),
         };
+        follow_switch(call, self.scratch(), Right::Enter);
         let Call { number, args } = in_modern_form(call);
         if let libc::SYS_statfs | libc::SYS_fstatfs = number {
             return self.statfs(caller, number, args, read_link);

@@ -12,8 +12,7 @@ mod landlock;
 mod shared_temp;
 
 use std::collections::BTreeSet;
-use std::fs::{self, File, Permissions};
-use std::os::unix::fs::PermissionsExt;
+use std::fs::{self, File};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -25,7 +24,8 @@ use rustix::fs::{Access, access};
 use crate::home::{RealHome, UserPlaces};
 use crate::inputs::Inputs;
 use crate::originals::named;
-use crate::scratch::{ScratchDir, remove_entry};
+use crate::scratch::access::{Right, admit_all, follow_switch};
+use crate::scratch::{ScratchDir, mode_for_copies, remove_entry};
 use crate::tracee::changes::{Change, changes, read_real_link};
 use crate::tracee::{Call, Caller};
 use crate::{lock, seccomp};
@@ -174,14 +174,14 @@ impl SandboxOptions {
     /// A sandbox in which the test's `own` directories are writable. `None` if it is turned off.
     pub fn sandbox(&self, own: &[&Path]) -> Result<Option<Arc<Sandbox>>, SandboxError> {
         if self.is_off {
+            own.iter()
+                .try_for_each(|dir| admit_all(dir, Right::Enter))?;
             return Ok(None);
         }
         let (mut rules, mut writable) = self.rules()?;
-        let tmpdir = ScratchDir(tempfile::Builder::new().prefix("afterimage-").tempdir()?);
-        // Only a command of root can continue as another user.
-        let is_root = rustix::process::geteuid().is_root();
-        let mode = if is_root { 0o1777 } else { 0o700 };
-        fs::set_permissions(tmpdir.path(), Permissions::from_mode(mode))?;
+        let mut tmpdir = tempfile::Builder::new();
+        tmpdir.prefix("afterimage-").permissions(mode_for_copies());
+        let tmpdir = ScratchDir(tmpdir.tempdir()?);
         let mut own_dirs = Vec::new();
         for dir in own.iter().chain([&tmpdir.path()]) {
             writable.push(dir.canonicalize()?);
@@ -257,6 +257,10 @@ impl Sandbox {
         if let Some(inputs) = &self.inputs {
             inputs.note_call(caller, call, &self.own);
         }
+        for dir in &self.own {
+            follow_switch(call, dir, Right::Enter);
+        }
+        follow_switch(call, self.tmpdir(), Right::Write);
         let mut refused = Vec::new();
         for (path, change) in changes(caller, call, &|path| self.read_link(caller, path)) {
             match self.ruling(&path, change) {

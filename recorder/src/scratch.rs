@@ -1,4 +1,5 @@
-//! Removes temporary copies of a program's files, which may have read-only directories.
+//! The directories with temporary copies of a program's files. They are private, because a setup or
+//! a program can copy any secret into them. Their removal copes with read-only directories.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -6,6 +7,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use tempfile::TempDir;
+
+pub(crate) mod access;
 
 /// A temporary directory that is removed whatever the modes in it are.
 pub struct ScratchDir(pub TempDir);
@@ -33,11 +36,9 @@ pub(crate) fn remove_entry(path: &Path) -> io::Result<()> {
     }
 }
 
-/// The mode of a directory with copies of the user's files, which may come from a private one. Only
-/// a command of root can continue as another user, who must then reach them.
+/// The mode of a directory with copies of the user's files.
 pub(crate) fn mode_for_copies() -> Permissions {
-    let is_root = rustix::process::geteuid().is_root();
-    Permissions::from_mode(if is_root { 0o755 } else { 0o700 })
+    Permissions::from_mode(0o700)
 }
 
 pub(crate) fn remove_tree(dir: &Path) -> io::Result<()> {

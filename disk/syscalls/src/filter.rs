@@ -36,6 +36,8 @@ pub const OUTSIDE_CHANGES: &[c_long] = &[
     libc::SYS_setxattr, libc::SYS_lsetxattr, libc::SYS_fsetxattr, SYS_SETXATTRAT, libc::SYS_bind,
     libc::SYS_removexattr, libc::SYS_lremovexattr, libc::SYS_fremovexattr, SYS_REMOVEXATTRAT,
     SYS_FILE_SETATTR,
+    // The new user needs access to the scratch directories.
+    libc::SYS_setuid, libc::SYS_setreuid, libc::SYS_setresuid, libc::SYS_setfsuid,
 ];
 
 #[cfg(target_arch = "x86_64")]

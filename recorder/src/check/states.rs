@@ -2,9 +2,9 @@
 
 #![allow(clippy::disallowed_methods)] // A check reads real files.
 
-use std::fs::{self, File, Permissions};
+use std::collections::BTreeSet;
+use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -17,6 +17,7 @@ use super::stale_locks::{LockAge, Locks};
 use super::state_dir::StateDir;
 use super::{CheckRunner, Trouble};
 use crate::recording::{Recording, Rights};
+use crate::scratch::access::{Right, admit};
 use crate::scratch::{ScratchDir, mode_for_copies};
 
 pub(crate) struct StateFiles<'a> {
@@ -47,9 +48,9 @@ impl<'a> StateFiles<'a> {
             source,
         };
         let root = ScratchDir(scratch(recording).map_err(no_scratch)?);
-        if !recording.owners.is_empty() {
-            // Some files belong to other users or groups, who must be able to reach them.
-            fs::set_permissions(root.path(), Permissions::from_mode(0o711)).map_err(no_scratch)?;
+        // A check may pass the files to a daemon of their owner.
+        for user in BTreeSet::from_iter(recording.owners.values().map(|owner| owner.uid)) {
+            admit(root.path(), user, Right::Enter).map_err(no_scratch)?;
         }
         Ok(StateFiles {
             root,

@@ -26,6 +26,7 @@ use crate::originals::{Originals, namesakes};
 use crate::outside::Outside;
 use crate::recording::{BackedRecording, Detail, Disks, End, Existing, Recording};
 use crate::sandbox::{Sandbox, SandboxError, SandboxOptions};
+use crate::scratch::access::is_root;
 use crate::source::Sampler;
 use crate::tmpdir;
 use crate::{lock, sys};
@@ -197,7 +198,8 @@ impl Recorder {
                 stop.load(Ordering::Relaxed) || guard::result(&guard).is_err()
             };
             let outside = self.outside(originals(), &dir, user.clone())?;
-            let watched = outside.may_refuse().then(|| outside.clone());
+            // A setup of root may continue as another user, who must then be admitted.
+            let watched = (outside.may_refuse() || is_root()).then(|| outside.clone());
             let (end, _) = dir.run_untraced(command, setup, watched, &must_stop)?;
             outside.verify()?;
             guard::result(&guard)?;

@@ -1,8 +1,8 @@
 //! Keeps the files that a command writes as private as the files that it has read.
 //!
-//! A recording or a checkpoint is always private, because a setup or a program can copy any secret
-//! into it. A report quotes the tested files. So once a command has read something that other users
-//! can't, only the owner may read its reports.
+//! A recording, a checkpoint and the reports of a program's search are always private, because a
+//! setup, a program or a check can copy any secret into them. Other outputs are private once the
+//! command has read something that other users can't.
 #![allow(clippy::disallowed_methods)] // The command line's own files are real.
 
 use std::collections::BTreeSet;
@@ -12,7 +12,6 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use afterimage_disk::recording::{Node, Op, Recording};
 use afterimage_sim::__private::atomic::{links_from, parent_of};
 
 const OTHERS_READ: u32 = 0o004;
@@ -52,24 +51,9 @@ pub fn note_source(path: &Path) {
     }
 }
 
-/// The outputs may hold the contents of the files in this recording.
-pub fn note_recording(recording: &Recording) {
-    let mut before = recording.before.iter();
-    let had_one = before.any(|existing| match existing.node {
-        Node::File { .. } => existing.mode & OTHERS_READ == 0,
-        Node::Dir => existing.mode & OTHERS_SEARCH == 0,
-        _ => false,
-    });
-    let makes_one = recording.events.iter().any(|event| match event.op {
-        Op::Create { mode, .. } | Op::CreateUnnamed { mode, .. } | Op::Mode { mode, .. } => {
-            mode & OTHERS_READ == 0
-        }
-        Op::CreateDir { mode, .. } => mode & OTHERS_SEARCH == 0,
-        _ => false,
-    });
-    if had_one || makes_one {
-        barriers().insert(Barrier::Mode);
-    }
+/// The outputs may quote any file that the user's commands can read.
+pub fn note_commands() {
+    barriers().insert(Barrier::Mode);
 }
 
 /// Lets only the owner read and write `file`. Call this before anything is written to it.

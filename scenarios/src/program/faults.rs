@@ -13,7 +13,6 @@ use afterimage_recorder::{Backend, Limits, Program, TestReport, lay_out_without_
 use super::{if_saved, plain_name, save_under_own_name};
 use crate::cli::shell_word;
 use crate::error::Error;
-use crate::out::privacy;
 
 /// The program of a recording. A recording has no setup command, so its initial files are copied
 /// from the returned directory.
@@ -49,7 +48,6 @@ pub fn program_of(recording: &Recording, limits: Limits) -> Result<(Program, Scr
 
 /// Saves the recordings of the findings that have a state.
 pub fn save(report: &mut TestReport, runs: &[Recording], dir: &Path) {
-    runs.iter().for_each(privacy::note_recording);
     let Some(faults) = &mut report.io_faults else {
         return;
     };

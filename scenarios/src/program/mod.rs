@@ -185,7 +185,6 @@ fn record_program(runner: &Runner<'_>) -> Result<Result<BackedRecording, Unteste
         }
         recording => recording?,
     };
-    privacy::note_recording(&recording);
     if recording.end == End::Stopped {
         return Ok(Err((Status::Interrupted, "interrupted by a signal")));
     }

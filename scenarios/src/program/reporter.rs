@@ -21,7 +21,7 @@ use crate::files::{self, DEFAULT_DIR};
 use crate::interrupt;
 use crate::junit::Junit;
 use crate::out::progress::Progress;
-use crate::out::{Out, Sink, delivered, sinks, style};
+use crate::out::{Out, Sink, delivered, privacy, sinks, style};
 use crate::status::Status;
 
 /// Where the results go.
@@ -34,6 +34,7 @@ pub(super) struct Outputs {
 
 impl Outputs {
     pub fn open(args: &SearchArgs) -> Result<Self, Error> {
+        privacy::note_commands();
         // The default is made only when needed, so that a test can run in a read-only directory.
         if args.out != Path::new(DEFAULT_DIR) {
             files::prepare_dir(&args.out)?;

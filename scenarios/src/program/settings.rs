@@ -9,7 +9,7 @@ use crate::cli::{
     self, CopyArgs, CrashCheckArgs, OldOrNewArgs, SandboxArgs, SearchArgs, StorageArgs,
 };
 use crate::interrupt;
-use crate::out::{note, privacy};
+use crate::out::note;
 
 /// A report has at most this many causes.
 const FINDINGS_MAX: u16 = 40;
@@ -29,9 +29,6 @@ impl Setters for Test {}
 impl Setters for Runner<'_> {}
 
 pub fn program(command: &[OsString], copy: &CopyArgs, storage: &StorageArgs) -> Test {
-    copy.paths
-        .iter()
-        .for_each(|path| privacy::note_source(path));
     Test::new(command)
         .limits(storage.limits())
         .with(&storage.disks, Test::disk)

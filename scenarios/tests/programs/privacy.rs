@@ -1,8 +1,8 @@
-//! A recording or a checkpoint is private, and a report is as private as the files that it holds.
+//! All that holds or quotes a program's files is private.
 
-use afterimage_prerequisites::require;
+use afterimage_prerequisites::{program, require};
 
-use super::Shell;
+use super::{Shell, recorders};
 use crate::machine::recorder;
 
 const OUTPUTS: &str = "--out out --json out/a.json --junit out/a.xml --html out/a.html";
@@ -17,24 +17,71 @@ fn modes(shell: &Shell) -> String {
 }
 
 #[test]
-fn the_reports_of_a_test_are_private_only_if_a_tested_file_is() {
+fn a_report_is_private_although_the_setup_has_made_a_secret_public() {
     require!(recorder());
-    for (prepare, first, mode) in [
-        (":", ":", "644"),
-        ("chmod 600 d/f", ":", "600"),
-        ("chmod 700 d", ":", "600"),
-        (":", "(umask 077; echo > key)", "600"),
-    ] {
-        let shell = Shell::new();
-        // An earlier report has been public.
-        let files = "umask 022; mkdir -p d out; echo old > d/f; touch out/a.json";
-        let program = format!("--copy d/f -- sh -c '{first}; echo new > d/f'");
-        let test = format!("{files}; {prepare}; afterimage test {OUTPUTS}");
-        shell.run_expecting(&format!("{test} {program}"), 1);
-        assert_eq!(modes(&shell), mode, "{prepare} {first}");
-        let record = format!("{files}; afterimage record -o out/a.json {program}");
-        shell.run_expecting(&record, 0);
-        assert_eq!(modes(&shell), "600", "{prepare} {first}");
+    let shell = Shell::new();
+    // An earlier report has been public.
+    let files = "umask 022; mkdir -p out; echo secret > key; chmod 600 key; touch out/a.json";
+    let program = "--setup \"cat $PWD/key > f\" -- sh -c 'echo new > f'";
+    let test = format!("{files}; afterimage test {OUTPUTS} --observe 'cat f' {program}");
+    shell.run_expecting(&test, 1);
+    shell.run_expecting("grep -q secret out/a.json", 0);
+    assert_eq!(modes(&shell), "600");
+    let record = format!("{files}; afterimage record -o out/a.json {program}");
+    shell.run_expecting(&record, 0);
+    assert_eq!(modes(&shell), "600");
+}
+
+/// Appends a line to descriptor 3 that says whether other users can enter `$1`, and `$TMPDIR` if
+/// that is a scratch directory.
+const ACCESS: &str = r#"#!/bin/sh
+for dir in "$(realpath "$1")" $(echo "$TMPDIR" | grep afterimage-); do
+    while [ "$dir" != / ] && [ -z "$(find "$dir" -maxdepth 0 ! -perm /001)" ]; do
+        dir=$(dirname "$dir")
+    done
+    case $dir in */afterimage-*) echo private ;; *) echo open ;; esac
+done >&3
+"#;
+
+#[test]
+fn scratch_directories_are_private() {
+    require!(recorder());
+    let shell = Shell::new();
+    shell.script("access", ACCESS);
+    for recorder in recorders() {
+        let line = format!(
+            "a=$PWD/access; AFTERIMAGE_NO_NAMESPACES=1 afterimage test --recorder {recorder} \
+             --level 1 --setup \"$a .\" --observe \"$a .; cat f || :\" \
+             -- sh -c \"$a .; echo 1 > t; sync t; mv t f\" 3> seen"
+        );
+        shell.run_expecting(&line, 0);
+        assert_eq!(shell.run_expecting("sort -u seen", 0).stdout, b"private\n");
+    }
+}
+
+#[test]
+fn only_the_user_as_whom_a_command_of_root_continues_is_admitted() {
+    require!(recorder());
+    require!(program("setpriv"));
+    let shell = Shell::new();
+    if shell.run("id -u").stdout != b"0\n" {
+        // No other user's command can switch. The previous test covers those.
+        return;
+    }
+    shell.script("access", ACCESS);
+    // Each command reads a file of root by its absolute path, and the observer uses `$TMPDIR`.
+    let reads = r#"#!/bin/sh
+setpriv --reuid 65534 --regid 65534 --clear-groups sh -c "cat $(pwd)/f && $1" && ${0%/*}/access .
+"#;
+    shell.script("reads", reads);
+    for recorder in recorders() {
+        let line = format!(
+            "umask 022; r=$PWD/reads; AFTERIMAGE_NO_NAMESPACES=1 afterimage test --recorder {recorder} \
+             --level 1 --setup \"echo 0 > f; $r :\" --observe \"$r mktemp | head -n 1\" \
+             -- sh -ec \"$r : >&2; echo 1 > t; sync t; mv t f\" 3> seen"
+        );
+        shell.run_expecting(&line, 0);
+        assert_eq!(shell.run_expecting("sort -u seen", 0).stdout, b"private\n");
     }
 }
 
@@ -49,8 +96,9 @@ fn what_is_made_of_a_private_recording_or_report_is_private() {
         let explore = "afterimage explore a.rec --check ./check";
         run(&format!("{explore} {OUTPUTS} --max-memory 64K"), 3);
         run("ls out/*.resume", 0);
-        assert_eq!(modes(&shell), mode);
+        assert_eq!(modes(&shell), "600");
         run(&format!("{explore} --shard 0/1 --json shard.json"), 1);
+        run(&format!("chmod {mode} shard.json"), 0);
         run(
             "afterimage merge shard.json --json out/a.json --junit out/a.xml",
             1,
