@@ -167,6 +167,32 @@ fn the_class_of_a_gap_survives_a_merge() {
     }
 }
 
+/// Scripts read this field, and no released report has it.
+#[test]
+fn coverage_blind_lists_the_texts_of_left_out_that_are_blind() {
+    require!(recorder());
+    let shell = Shell::new();
+    let texts = |report: &Value, field: &str| -> Vec<String> {
+        serde_json::from_value(report["coverage"][field].clone()).expect("an array of strings")
+    };
+    let passed = assert_sees(&shell, "--check ./check", SAFE);
+    assert_eq!(passed["coverage"]["blind"], json!([]));
+    let fill = "head -c 4K /dev/zero >> junk";
+    let program = format!("sh -c '{fill}; {fill}; echo > b; echo saved'");
+    let options = format!("{QUICK} --check true --max-unsynced 4K --shard 0/1");
+    let report = shell.test(&options, &program, 3);
+    shell.script("0.json", &report.to_string());
+    let merged = shell.json("afterimage merge 0.json --json -", 3);
+    for report in [report, merged] {
+        let blind = texts(&report, "blind");
+        let (both, sampled): (Vec<_>, Vec<_>) =
+            (texts(&report, "left_out").into_iter()).partition(|text| blind.contains(text));
+        assert_eq!((both.len(), blind.len()), (1, 1), "{report}");
+        assert!(blind[0].contains("never opened"), "{report}");
+        assert!(sampled[0].contains("--max-unsynced"), "{report}");
+    }
+}
+
 #[test]
 fn a_report_without_classes_passes_only_if_it_has_no_gap() {
     require!(recorder());
