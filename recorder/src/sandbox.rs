@@ -258,9 +258,14 @@ impl Sandbox {
             inputs.note_call(caller, call, &self.own);
         }
         for dir in &self.own {
-            follow_switch(call, dir, Right::Enter);
+            let is_tmpdir = dir.file_name() == self.tmpdir().file_name();
+            let right = if is_tmpdir {
+                Right::Write
+            } else {
+                Right::Enter
+            };
+            follow_switch(call, dir, right);
         }
-        follow_switch(call, self.tmpdir(), Right::Write);
         let mut refused = Vec::new();
         for (path, change) in changes(caller, call, &|path| self.read_link(caller, path)) {
             match self.ruling(&path, change) {
