@@ -11,7 +11,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
 
-use afterimage_syscalls::serve_call;
+use afterimage_syscalls::{serve_call, watch};
 use libc::{SECCOMP_RET_USER_NOTIF, c_long, seccomp_notif, sock_filter};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::Pid;
@@ -162,6 +162,16 @@ impl Drop for Listener {
         // Only `end` can report an error.
         let _ = self.end();
     }
+}
+
+/// Calls `closure` in the sandbox, with the threads and processes that it starts. Landlock would stay
+/// on a thread pool that the closure starts and the whole process shares, so only the filter applies.
+pub fn call_in_sandbox<T: Send>(
+    sandbox: &Sandbox,
+    closure: impl FnOnce() -> T + Send,
+) -> io::Result<T> {
+    let answer = |caller: &Caller, call| sandbox.answer(caller, call);
+    watch(&Listener::filter_for_job(sandbox), answer, closure)
 }
 
 /// The changes that need no open file.

@@ -65,6 +65,8 @@ pub struct SandboxOptions {
     pub has_home: bool,
     /// Collects the real paths that the commands look up.
     pub inputs: Option<Arc<Inputs>>,
+    /// The check is a closure, which has the `$TMPDIR` of this process.
+    pub is_in_process: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -191,7 +193,10 @@ impl SandboxOptions {
             home: RealHome::find(&[]),
             current_dir: std::env::current_dir()?,
         };
-        let shared = SharedTemp::new(&user.directories());
+        let mut shared = SharedTemp::new(&user.directories());
+        if self.is_in_process {
+            shared.dirs.push(std::env::temp_dir().canonicalize()?);
+        }
         for path in writable.iter().chain(&shared.dirs) {
             rules.allow(path, Grant::All)?;
         }

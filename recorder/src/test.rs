@@ -82,8 +82,8 @@ impl Test {
     }
 
     /// Like [`Test::check`], with a shell command that runs as `COMMAND DIR ACKS`. Unlike a closure,
-    /// it is isolated: it sees the files at the path where the program saw them, it can't change
-    /// real files, it has a timeout, and what it leaves running is killed.
+    /// it is isolated: it sees the files at the path where the program saw them, it has a timeout,
+    /// and what it leaves running is killed.
     pub fn check_command(self, command: impl Into<String>) -> Self {
         self.with_check(Check::Command(command.into()))
     }

@@ -68,9 +68,7 @@ impl<'a> Executor<'a> {
     ) -> Result<Self, Trouble> {
         let files = StateFiles::new(recording)?;
         let is_closure = matches!(method, Method::Check(Check::Function(_), _));
-        if !is_closure {
-            checking.sandbox.verify()?;
-        }
+        checking.sandbox.verify()?;
         let (sandbox, root) = (checking.sandbox.clone(), files.root.path());
         let jobs = Jobs::new(is_closure, checking.isolation, sandbox, recording, root);
         Ok(Executor {

@@ -70,7 +70,7 @@ pub(super) struct Job {
     pub number: u64,
     /// `None` for a check in this process.
     pub supervisor: Option<Arc<Supervisor>>,
-    /// `None` for a check in this process too, and if the user has turned it off.
+    /// `None` if the user has turned it off.
     pub sandbox: Option<Arc<Sandbox>>,
     pub view: Option<View>,
     /// A `$TMPDIR` on the mount of the states, if the program has needed one.
@@ -111,7 +111,10 @@ impl Jobs {
         let path = recording.directory();
         let place = path.as_deref().filter(|_| matches!(level, Level::Untried));
         Jobs {
-            sandbox,
+            sandbox: SandboxOptions {
+                is_in_process,
+                ..sandbox
+            },
             scratch: scratch.to_owned(),
             wants_network: isolation.private_network,
             is_in_process,
@@ -148,15 +151,9 @@ impl Jobs {
             }
         }
         if let Level::None(_) = *level {
-            let (mut sandbox, mut supervisor) = (None, None);
-            if !self.is_in_process {
-                sandbox = self.sandbox(None, recorder)?;
-                supervisor = Some(Supervisor::start(
-                    None,
-                    sandbox.as_ref(),
-                    recorder.is_tracer,
-                )?);
-            }
+            let sandbox = self.sandbox(None, recorder)?;
+            let start = || Supervisor::start(None, sandbox.as_ref(), recorder.is_tracer);
+            let supervisor = (!self.is_in_process).then(start).transpose()?;
             return Ok(Job {
                 number,
                 supervisor,

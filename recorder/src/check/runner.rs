@@ -19,6 +19,7 @@ use super::observe::{self, Observation, Observer, Output};
 use super::process::{deadline_after, failure_in, failure_or, failure_with, wait};
 use super::server::{Answer, Server};
 use super::{Check, Trouble, Verdict};
+use crate::listener::call_in_sandbox;
 use crate::recording::{End, Recording};
 use crate::run::{Workplace, print_at_once};
 use crate::sandbox::Sandbox;
@@ -137,7 +138,13 @@ impl<'a> CheckRunner<'a> {
                 verdict.map_err(cannot_start(&name))?
             }
             Method::Check(Check::Function(check), _) => {
-                let verdict = panics::caught(|| check(dir, printed)).flatten();
+                let call = || panics::caught(|| check(dir, printed)).flatten();
+                let verdict = match self.sandbox() {
+                    Some(sandbox) => {
+                        call_in_sandbox(sandbox, call).map_err(cannot_start("the check"))?
+                    }
+                    None => call(),
+                };
                 verdict.map_err(|message| Rejection::new(&message))
             }
         };

@@ -355,6 +355,63 @@ fn a_test_runs_a_command_as_its_check() {
 }
 
 #[test]
+fn a_closure_changes_no_real_file() {
+    require!(recorder());
+    let outside = tempfile::tempdir().unwrap();
+    let index = outside.path().join("index");
+    let test = |write: fn(&Path)| {
+        std::fs::write(&index, "real").unwrap();
+        let index = index.clone();
+        Test::new(["sh", "-c", "echo 1 > a"]).check(move |dir, _| {
+            std::fs::write(dir.join("recovered"), "").unwrap();
+            tempfile::NamedTempFile::new().unwrap();
+            std::fs::read_dir(dir).unwrap();
+            write(&index);
+            Ok(())
+        })
+    };
+    let writes: [fn(&Path); 3] = [
+        |path| drop(std::fs::write(path, "garbage")),
+        |path| std::thread::scope(|scope| drop(scope.spawn(|| std::fs::remove_file(path)))),
+        |path| drop(std::process::Command::new("rm").arg(path).output().unwrap()),
+    ];
+    for write in writes {
+        let refusal = test(write)
+            .run()
+            .map_or_else(|error| error.to_string(), |(_, output)| output);
+        assert!(
+            refusal.contains("tried to change") && refusal.contains("index"),
+            "{refusal}"
+        );
+        assert_eq!(std::fs::read(&index).unwrap(), b"real");
+    }
+    test(writes[0]).allow_write(&index).assert();
+    assert_eq!(std::fs::read(&index).unwrap(), b"garbage");
+}
+
+#[test]
+fn a_thread_pool_that_a_closure_has_started_is_free_afterwards() {
+    require!(recorder());
+    let (jobs, queue) = std::sync::mpsc::channel::<Box<dyn FnOnce() + Send>>();
+    let queue = Mutex::new(Some(queue));
+    let test = Test::new(["sh", "-c", "echo 1 > a"]).check(move |dir, _| {
+        if let Some(queue) = queue.lock().unwrap().take() {
+            let pool = move || queue.into_iter().for_each(|job| job());
+            std::thread::Builder::new().spawn(pool).unwrap();
+        }
+        std::fs::read_dir(dir)
+            .map(drop)
+            .map_err(|error| error.to_string())
+    });
+    let real = tempfile::NamedTempFile::new().unwrap();
+    test.assert();
+    let (done, result) = std::sync::mpsc::channel();
+    let job = move || done.send(std::fs::write(real.path(), "x")).unwrap();
+    jobs.send(Box::new(job)).unwrap();
+    result.recv().unwrap().unwrap();
+}
+
+#[test]
 fn closures_that_want_a_private_network_take_turns() {
     require!(recorder());
     let test = Test::new(["touch", "a", "b", "c"])
