@@ -95,8 +95,9 @@ fn a_queue_delivers_what_it_has_acknowledged() {
     queue("ok dequeue 2; ok drain [2,1]", 0);
     queue("ok dequeue 2; ok drain []", 1);
     queue("ok dequeue 3; ok drain [1,2]", 1);
-    queue("info dequeue null; ok drain [2]", 0);
-    queue("> dequeue null; ok drain [2]", 0);
+    queue("info dequeue null; ok drain [2]", 3);
+    queue("> dequeue null; ok drain [2]", 3);
+    queue("info dequeue null; ok drain [1,2]", 0);
     queue("fail dequeue null; ok drain [2]", 1);
     queue("info dequeue null; ok drain []", 1);
     queue("info drain null; ok drain []", 3);

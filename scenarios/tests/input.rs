@@ -177,12 +177,42 @@ fn empty_input_is_not_a_pass() {
     for text in ["", "\u{feff}\n", "[]", "; nothing\n()", nemesis] {
         shell.put("in", text);
         let output = shell.text("check in --model register", 3);
-        assert!(output.starts_with("in: nothing checked"), "{output}");
+        assert!(output.starts_with("in: not proved"), "{output}");
     }
     shell.put("in", NO_TESTS);
     assert!(shell.text("litmus in", 3).contains("nothing compared"));
     shell.put("in", "");
     shell.refuses("litmus in", "not a litmus file");
+}
+
+#[test]
+fn a_history_is_blind_unless_each_written_key_is_read_afterwards() {
+    let shell = Shell::new();
+    let check = |operations: &[(&str, &str, &str)], status, expected: &str| {
+        let entries = operations.iter().flat_map(|(f, key, value)| {
+            ["invoke", "ok"].map(|kind| {
+                format!(
+                    r#"{{"process":0,"type":"{kind}","f":"{f}","key":"{key}","value":"{value}"}}"#
+                )
+            })
+        });
+        shell.put("in", &Vec::from_iter(entries).join("\n"));
+        let output = shell.text("check in --model kv", status);
+        assert!(output.contains(expected), "{output}");
+    };
+    let [put_a, get_a, put_b] = [("put", "a", "1"), ("get", "a", "1"), ("put", "b", "1")];
+    check(&[put_a, get_a], 0, "linearizable");
+    check(
+        &[("get", "a", ""), put_a],
+        3,
+        "no read succeeded after a write",
+    );
+    check(&[put_a, put_b, get_a], 3, "for 1 key, such as \"b\"");
+    check(
+        &[put_a, get_a, put_a],
+        0,
+        "no read has followed 1 acknowledged write",
+    );
 }
 
 #[test]
@@ -199,7 +229,8 @@ fn check_follows_jepsen_unless_told_otherwise() {
             .text("check lost --model register --initial 0", 1)
             .contains("Knossos")
     );
-    shell.text("check in --model cas-register --initial 0", 0);
+    let in_vain = shell.text("check in --model cas-register --initial 0", 3);
+    assert!(in_vain.contains("no write was acknowledged"), "{in_vain}");
     let strict = shell.json("check in --model register --initial 0 --strict-cas", 1);
     assert_eq!(strict["prefix"]["lines"], 2);
     shell.refuses("check in --model register --initial x", "double quotes");

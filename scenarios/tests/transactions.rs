@@ -45,6 +45,14 @@ fn a_history_of_jepsen_is_checked_for_the_level_that_is_named() {
 }
 
 #[test]
+fn a_pass_counts_the_appends_that_no_read_has_followed() {
+    let shell = Shell::new();
+    shell.put("h", SKEW);
+    let output = shell.text(&format!("{CHECK} snapshot-isolation"), 0);
+    assert!(output.contains("followed 1 acknowledged write"), "{output}");
+}
+
+#[test]
 fn a_history_that_proves_nothing_does_not_pass() {
     let shell = Shell::new();
     for text in ["", &SKEW.replace("[1 3]", "[]")] {

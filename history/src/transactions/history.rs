@@ -107,6 +107,25 @@ impl TransactionHistory {
         all.filter_map(Transaction::acknowledged).count()
     }
 
+    /// How many acknowledged appends no successful read of their key has followed.
+    pub fn unread_appends(&self) -> usize {
+        let mut last_reads = vec![0; self.keys.len()];
+        for transaction in &self.transactions {
+            for step in &transaction.steps {
+                if let (Step::Read { key, .. }, Some(_)) = (step, transaction.acknowledged()) {
+                    last_reads[*key] = transaction.invoked;
+                }
+            }
+        }
+        let is_unread = |element: &&Element| {
+            let acknowledged = element
+                .writer
+                .and_then(|writer| self.transactions[writer].acknowledged());
+            acknowledged.is_some_and(|position| position > last_reads[element.key])
+        };
+        self.elements.iter().filter(is_unread).count()
+    }
+
     pub(crate) fn entry(&mut self, position: usize, entry: &Value) -> Result<(), Wrong> {
         self.add(position, entry)
             .map_err(|wrong| with_numerals(wrong, &self.numbers))

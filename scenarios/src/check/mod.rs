@@ -3,6 +3,7 @@
 
 mod log;
 mod transactions;
+mod unread;
 
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -13,10 +14,11 @@ use afterimage_history::__private::{
     Collection, CollectionHistory, CollectionVerdict, DataModel, ModelName,
 };
 use afterimage_history::{
-    self as linear, Call, Done, Explanation, HistoryFile, Judgement, Model, Operation, Semantics,
+    self as linear, Call, Explanation, HistoryFile, Judgement, Model, Operation, Semantics,
 };
 use serde::Serialize;
 
+use self::unread::{UnreadWrites, sampled_line};
 use crate::cli::CheckArgs;
 use crate::clock::Stopwatch;
 use crate::error::Error;
@@ -59,15 +61,11 @@ pub fn check(args: &CheckArgs) -> Result<Status, Error> {
     };
 
     let operations = history.operations.len() as u64;
-    // Only an operation that has seen a value can show that a write is lost.
-    let has_result = |it: &Operation| match it.ended {
-        Some((_, Done::Ok)) => matches!(it.call, Call::Read { .. } | Call::Cas { .. }),
-        Some((_, Done::Fail)) => args.strict_cas && matches!(it.call, Call::Cas { .. }),
-        _ => false,
-    };
-    let conclusive = history.operations.iter().any(has_result);
+    let unread = UnreadWrites::of(&history.operations, args.strict_cas);
+    let why_blind = unread.why_blind().filter(|_| failure.is_none());
+    let conclusive = why_blind.is_none();
     let verdict = match failure {
-        None if !conclusive => styled(YELLOW, "nothing checked"),
+        None if !conclusive => styled(YELLOW, "not proved"),
         None => styled(GREEN, "linearizable"),
         Some(_) => styled(RED, "not linearizable"),
     };
@@ -78,9 +76,10 @@ pub fn check(args: &CheckArgs) -> Result<Status, Error> {
         print(&mut out, &input, explanation)?;
     }
     print_skipped(&mut out, &input)?;
-    if failure.is_none() && !conclusive && operations > 0 {
-        let why = "no read succeeded, so a lost write would not show; end the history with reads";
-        writeln!(out, "  blind     {why}")?;
+    if let Some(why) = why_blind.filter(|_| operations > 0) {
+        writeln!(out, "  blind     {}", safe_line(&why))?;
+    } else if let Some(line) = sampled_line(unread.count).filter(|_| failure.is_none()) {
+        writeln!(out, "{line}")?;
     }
     out.flush()?;
     let json_report = JsonReport {
@@ -109,7 +108,12 @@ fn check_collection(args: &CheckArgs, kind: Collection) -> Result<Status, Error>
     let input = CollectionHistory::read(&read(&args.file)?, kind);
     let (history, unit) = input.map_err(|error| Error::in_file(&args.file, error))?;
     let (json, mut out) = args.json.open()?;
-    let found = history.check();
+    let mut found = history.check();
+    if found.verdict == CollectionVerdict::Intact && history.has_unseen_elements() {
+        found.verdict = CollectionVerdict::Inconclusive(
+            "elements are missing, but a dequeue whose outcome is unknown may have taken them",
+        );
+    }
     let (status, style, lost, unexpected) = match &found.verdict {
         CollectionVerdict::Intact => (Status::Ok, GREEN, None, None),
         CollectionVerdict::Inconclusive(_) => (Status::Unproven, YELLOW, None, None),
@@ -143,7 +147,7 @@ fn check_collection(args: &CheckArgs, kind: Collection) -> Result<Status, Error>
 #[derive(Serialize)]
 struct JsonReport<'a> {
     linearizable: bool,
-    /// False if no operation has seen a value, so that a system that loses all writes would pass.
+    /// False if a system that loses all writes of a key would pass.
     conclusive: bool,
     /// The number of invocations.
     operations: u64,

@@ -7,6 +7,7 @@ use afterimage_disk::__private::safe_line;
 use afterimage_disk::numbers::{plural, seconds};
 use afterimage_history::__private::{Isolation, IsolationVerdict, TransactionHistory};
 
+use super::unread::sampled_line;
 use crate::cli::CheckArgs;
 use crate::clock::Stopwatch;
 use crate::error::Error;
@@ -43,6 +44,9 @@ pub fn check(args: &CheckArgs, text: &str, level: Isolation) -> Result<Status, E
     )?;
     if let Some(why) = verdict.why_inconclusive() {
         writeln!(out, "  note      {why}")?;
+    }
+    if let Some(line) = sampled_line(history.unread_appends()).filter(|_| status == Status::Ok) {
+        writeln!(out, "{line}")?;
     }
     if let Some((shortest, others)) = anomalies.split_first() {
         for line in shortest.lines(history.unit) {
