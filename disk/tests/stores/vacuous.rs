@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::sync::Mutex;
 
-use afterimage_disk::explore::{Acks, Explore, Explored, Outcome};
+use afterimage_disk::explore::{Acks, Explore, Explored, Inconsistent, Outcome};
 use afterimage_disk::std_fs as fs;
 
 use super::log::{Log, Variant};
@@ -63,8 +63,53 @@ fn a_store_with_some_files_on_the_real_disk() {
     assert_vacuous(explore.run_with_recovery(write, recovery), cause);
     let allowed = explore.allow_real_io(true).run(write, check);
     allowed.assert();
-    let fact = "what the check reads from outside";
+    let fact = "data outside the simulated disk";
     assert!(allowed.to_string().contains(fact), "{allowed}");
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_real_file_counts_without_a_write_call_and_on_any_thread() {
+    let dir = tempfile::tempdir().unwrap();
+    let marker = dir.path().join("marker");
+    let write = |_, acks: &Acks<u8>| {
+        std::thread::scope(|scope| {
+            scope
+                .spawn(|| std::fs::File::create(&marker))
+                .join()
+                .unwrap()
+        })?;
+        workload(Variant::Correct, acks)
+    };
+    let explore = |look: &(dyn Fn() -> bool + Sync)| {
+        Explore::new().depth(1).run(write, |_, acked| {
+            assert!(look());
+            verify(&Log::open(Variant::Correct)?, acked)
+        })
+    };
+    assert_vacuous(explore(&|| marker.exists()), "marker");
+    assert_vacuous(
+        explore(&|| dir.path().read_dir().unwrap().count() == 1),
+        "marker",
+    );
+    // A log file and a fixture have nothing to do with each other.
+    explore(&|| !std::fs::read("Cargo.toml").unwrap().is_empty()).assert();
+}
+
+#[test]
+fn a_recovery_with_faults_must_tell_a_wrong_answer_from_an_error() {
+    let explore = |wrong_answer: fn() -> Outcome| {
+        Explore::new().io_faults(true).depth(2).run_with_recovery(
+            |_, acks| workload(Variant::Correct, acks),
+            |_, acked, _| {
+                let log = Log::open(Variant::Correct).map_err(|_| "the store's own error")?;
+                verify(&log, acked).or_else(|_| wrong_answer())
+            },
+        )
+    };
+    assert_vacuous(explore(|| Err("lost".into())), "Return `Inconsistent`");
+    assert_vacuous(explore(|| panic!("lost")), "Return `Inconsistent`");
+    explore(|| Err(Inconsistent::new("lost").into())).assert();
 }
 
 #[test]

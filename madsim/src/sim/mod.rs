@@ -22,7 +22,6 @@ mod replay;
 mod report;
 mod runner;
 mod shrink;
-mod std_streams;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

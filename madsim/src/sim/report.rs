@@ -36,6 +36,12 @@ pub struct Stats {
 }
 
 impl Stats {
+    pub(super) fn has_fault(&self) -> bool {
+        let crashes = self.power_cuts + self.process_crashes;
+        let errors = self.sync_errors + self.io_errors + self.full_disk_errors;
+        crashes + errors + self.silent_faults > 0
+    }
+
     pub(super) fn plus(self, other: Stats) -> Stats {
         Stats {
             operations: self.operations + other.operations,
@@ -83,11 +89,16 @@ pub struct Report {
     /// A hash of every operation with its time, every crash, and the contents of the disks. One
     /// build gives the same digest for the same seeds, in any process.
     pub digest: u64,
+    pub(super) allows_real_io: bool,
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "seeds passed: {}, {}", self.seeds, self.stats)
+        write!(f, "seeds passed: {}, {}", self.seeds, self.stats)?;
+        if self.allows_real_io {
+            f.write_str("; not tested: data in real files (`allow_real_io`)")?;
+        }
+        Ok(())
     }
 }
 
@@ -200,13 +211,28 @@ pub enum Error {
     /// No seed used a simulated disk.
     #[error("vacuous: no seed used a simulated disk")]
     DiskUnused,
-    /// This seed wrote to something other than the simulated disks and the standard streams.
+    /// A seed changed real files.
     #[error(
-        "vacuous: seed {0} writes outside the simulated disks, where no power cut reaches the data. \
-         Use `afterimage_madsim::fs`, or `afterimage_libc::mount` for `std::fs` and C libraries. If \
-         the writes are not the service's data (a log file, say), set `Test::allow_real_io`"
+        "vacuous: seed {seed} changes {files} outside the simulated disks, where no power cut reaches \
+         the data. Use `afterimage_madsim::fs`, or `afterimage_libc::mount` for `std::fs` and C \
+         libraries. If that is not the service's data (a log file, say), set `Test::allow_real_io`"
     )]
-    RealWrites(u64),
+    RealWrites {
+        /// The first such seed.
+        seed: u64,
+        /// The paths of some of the files.
+        files: String,
+    },
+    /// The system does not show whether a seed changes real files.
+    #[error("vacuous: {0}")]
+    Unwatched(String),
+    /// In no seed did a crash or a disk fault meet a node that uses its disk.
+    #[error(
+        "vacuous: in no seed did a crash or a disk fault meet a node that uses its disk, so no \
+         missing sync could show. Kill such a node, or set `Test::disks(DiskConfig::faulty())` \
+         (`Test::allow_unfired_faults` accepts a test without faults)"
+    )]
+    NoFault,
     /// These faults were armed or given a probability, and fired in no seed.
     #[error(
         "vacuous: in no seed did these fire: {} (`Test::allow_unfired_faults` accepts that)",

@@ -7,7 +7,7 @@ use std::task::Poll;
 use std::time::Duration;
 use std::{env, mem, thread};
 
-use afterimage_disk::__private::{INTERPOSER, begin_run, take_escape, watch_real_io};
+use afterimage_disk::__private::{FileAccess, begin_run, take_escape, watch_real_files};
 use afterimage_disk::panics::caught;
 use afterimage_disk::{parallel, rng};
 use madsim::runtime::{Builder, Runtime};
@@ -19,7 +19,6 @@ use super::progress::Progress;
 use super::shrink::{Shrinker, fails_alike};
 use super::{
     CURRENT, DiskConfig, Disks, Error, Failure, Plugin, Report, Shrunk, Stats, lock, replay,
-    std_streams,
 };
 
 /// Runs `body` under madsim on 100 seeds, with a simulated disk for each node. Short for
@@ -134,14 +133,13 @@ impl Test {
         self
     }
 
-    /// Passes even if a fault that the test asked for fired in no seed.
+    /// Passes even if a fault that the test asked for fired in no seed, or no fault at all.
     pub fn allow_unfired_faults(mut self) -> Self {
         self.allows_unfired_faults = true;
         self
     }
 
-    /// Passes even if the test writes to real files. Without this, a seed that writes anything
-    /// outside the simulated disks is run again, to see whether it has only printed.
+    /// Passes even if the test changes real files, such as a log file.
     pub fn allow_real_io(mut self) -> Self {
         self.allows_real_io = true;
         self
@@ -182,25 +180,25 @@ impl Test {
         // A fresh thread for each run: std draws the keys of its hash maps once per thread.
         let run_once =
             |seed, log, limit| on_new_thread(|| self.simulate(&settings, seed, log, limit, &body));
-        // A mount checks each write itself.
-        let checks_writes = !self.allows_real_io && INTERPOSER.get().is_none();
         let run_seed = |seed| {
             let mut log = Log::new(plan.clone());
             log.is_verbose = is_replay;
-            let run = run_once(seed, log, limit);
+            let run = if self.allows_real_io {
+                run_once(seed, log, limit)
+            } else {
+                let watched = watch_real_files(FileAccess::Change, || run_once(seed, log, limit));
+                let (run, files) = watched.map_err(|error| Error::Unwatched(error.to_string()))?;
+                if run.panic.is_none() && !files.is_empty() {
+                    let files = files.to_string();
+                    return Err(Error::RealWrites { seed, files });
+                }
+                run
+            };
             if settings.check && run.panic.is_none() {
                 let again = run_once(seed, Log::new(plan.clone()), limit);
                 if again.panic.is_some() || again.log.digest() != run.log.digest() {
                     return Err(Error::Nondeterministic(seed));
                 }
-            }
-            let only_prints = || {
-                let again = || self.simulate(&settings, seed, Log::new(plan.clone()), limit, &body);
-                std_streams::mute().is_ok() && again().real_writes == 0
-            };
-            let has_written = run.panic.is_none() && run.real_writes > 0;
-            if checks_writes && has_written && !on_new_thread(only_prints) {
-                return Err(Error::RealWrites(seed));
             }
             Ok((seed, run))
         };
@@ -208,7 +206,9 @@ impl Test {
             seeds: settings.count,
             stats: Stats::default(),
             digest: 0,
+            allows_real_io: self.allows_real_io,
         };
+        let mut has_struck = false;
         let mut expected = BTreeMap::<String, bool>::new();
         let mut seeds = (0..settings.count).map(|index| settings.seed.wrapping_add(index));
         let jobs = usize::from(settings.jobs.max(1));
@@ -229,6 +229,7 @@ impl Test {
                     let failure = self.failure(seed, run, shrink_runs, limit, &again);
                     return Err(Error::Failed(Box::new(failure)));
                 }
+                has_struck |= run.has_struck;
                 report.stats = report.stats.plus(run.stats);
                 report.digest = rng::hash(&[report.digest, run.log.digest()]);
                 for (fault, has_fired) in run.log.expected {
@@ -237,16 +238,18 @@ impl Test {
             }
         }
         expected.retain(|_, has_fired| !*has_fired);
+        let unfired = Vec::from_iter(expected.into_keys());
         if report.stats.operations == 0 {
             Err(Error::DiskUnused)
-        } else if expected.is_empty() || self.allows_unfired_faults {
+        } else if self.allows_unfired_faults || unfired.is_empty() && (has_struck || is_replay) {
             Ok(report)
+        } else if unfired.is_empty() {
+            Err(Error::NoFault)
         } else if is_replay {
-            let unfired: Vec<String> = expected.into_keys().collect();
             eprintln!("not fired in this seed: {}", unfired.join(", "));
             Ok(report)
         } else {
-            Err(Error::Unfired(expected.into_keys().collect()))
+            Err(Error::Unfired(unfired))
         }
     }
 
@@ -338,8 +341,7 @@ impl Test {
         runtime.set_allow_system_thread(settings.allow_system_thread);
         let disks = Disks::install(seed, self.disks.clone(), log);
         runtime.add_simulator::<Plugin>();
-        let (mut result, real_io) =
-            watch_real_io(|| drive(&runtime, &disks, async { body().await }));
+        let mut result = drive(&runtime, &disks, async { body().await });
 
         let machines = disks.machines();
         let elapsed = machines[0].time.elapsed();
@@ -347,8 +349,11 @@ impl Test {
         let quiet_panic = lock(&disks.quiet_panic).message.take();
         let is_over_time = elapsed >= limit && quiet_panic.is_none();
         result = quiet_panic.map_or(result, Err);
-        let closed = machines.iter().map(|machine| machine.close());
-        let stats = closed.fold(Stats::default(), Stats::plus);
+        let closed = Vec::from_iter(machines.iter().map(|machine| machine.close()));
+        let has_struck = closed
+            .iter()
+            .any(|node| node.operations > 0 && node.has_fault());
+        let stats = closed.into_iter().fold(Stats::default(), Stats::plus);
         let log = mem::take(&mut *lock(&disks.log));
         // A runtime that is dropped with live nodes leaks all their tasks.
         result = result.and_then(|()| {
@@ -367,7 +372,7 @@ impl Test {
             log,
             elapsed,
             is_over_time,
-            real_writes: real_io.writes,
+            has_struck,
         }
     }
 }
@@ -433,7 +438,8 @@ pub(super) struct Run {
     pub log: Log,
     elapsed: Duration,
     is_over_time: bool,
-    real_writes: u64,
+    /// Whether a crash or a fault has met a node that uses its disk.
+    has_struck: bool,
 }
 
 impl Run {

@@ -119,22 +119,55 @@ fn the_printed_command_replays_the_shrunk_run() {
 #[cfg(target_os = "linux")]
 fn a_test_that_writes_to_the_real_disk_is_blind() {
     let dir = tempfile::tempdir().unwrap();
-    let save = |real_from_seed: u64| {
-        let real = dir.path().join("real");
+    let real = dir.path().join("real");
+    let save = |real_from_seed: u64, change: fn(&Path) -> std::io::Result<()>| {
+        let real = real.clone();
         async move {
-            fs::write("simulated", "x").await.unwrap();
+            let node = Node::new();
+            node.run(fs::write("simulated", "x")).await.unwrap();
+            node.kill();
             // Unlike `eprintln!`, this is not captured by the harness.
             std::io::stderr().write_all(b" ").unwrap();
             if madsim::runtime::Handle::current().seed() >= real_from_seed {
-                std::fs::write(real, "x").unwrap();
+                change(&real).unwrap();
             }
         }
     };
     let test = Test::new().seeds(3);
-    assert_eq!(test.try_run(|| save(2)), Err(Error::RealWrites(2)));
-    assert_eq!(test.try_run(|| save(3)).unwrap().seeds, 3);
-    assert_eq!(test.allow_real_io().try_run(|| save(0)).unwrap().seeds, 3);
+    let write = |path: &Path| std::fs::write(path, "x");
+    let changes: [fn(&Path) -> _; 4] = [
+        write,
+        |path| std::fs::File::options().write(true).open(path)?.set_len(0),
+        |path| std::fs::remove_file(path),
+        |path| std::fs::File::create(path).map(drop),
+    ];
+    for change in changes {
+        let error = test.try_run(|| save(2, change)).unwrap_err();
+        assert!(
+            matches!(&error, Error::RealWrites { seed: 2, files } if files.contains("/real")),
+            "{error}"
+        );
+    }
+    assert_eq!(test.try_run(|| save(3, write)).unwrap().seeds, 3);
+    let allowed = test.allow_real_io().try_run(|| save(0, write)).unwrap();
+    assert!(allowed.to_string().contains("allow_real_io"), "{allowed}");
     assert_eq!(run_child(&[]).1, "");
+}
+
+#[test]
+fn a_test_whose_faults_meet_no_data_is_blind() {
+    let save_and_kill = |victim: Option<usize>| async move {
+        let nodes = [Node::new(), Node::new()];
+        nodes[0].run(fs::write("file", "x")).await.unwrap();
+        if let Some(victim) = victim {
+            nodes[victim].kill();
+        }
+    };
+    let test = Test::new().seeds(2);
+    assert_eq!(test.try_run(|| save_and_kill(None)), Err(Error::NoFault));
+    assert_eq!(test.try_run(|| save_and_kill(Some(1))), Err(Error::NoFault));
+    test.run(|| save_and_kill(Some(0)));
+    test.allow_unfired_faults().run(|| save_and_kill(None));
 }
 
 #[test]

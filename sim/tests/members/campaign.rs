@@ -164,3 +164,38 @@ fn availability_without_a_majority_to_spare_is_not_a_pass() {
     assert_eq!(failure.verdict, Verdict::Vacuous);
     assert!(failure.to_string().contains("availability was not tested"));
 }
+
+/// A correct member that also saves to a real file.
+struct Bypassing(Replica);
+
+const REAL_FILE: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/bypassing");
+
+impl Member for Bypassing {
+    const NAME: &'static str = "bypassing";
+    type Message = Message;
+
+    #[allow(clippy::disallowed_methods, reason = "it bypasses the simulated disk")]
+    async fn open(start: Start) -> Result<Self, Error> {
+        std::fs::write(REAL_FILE, "vote")?;
+        Replica::open(start).await.map(Bypassing)
+    }
+    fn handle(&mut self, input: Input<Message>, out: &mut Out<Message>) -> Result<(), Error> {
+        self.0.handle(input, out)
+    }
+    fn status(&self) -> Status {
+        self.0.status()
+    }
+    fn digest(&self) -> u64 {
+        self.0.digest()
+    }
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_campaign_whose_members_change_a_real_file_is_blind() {
+    let campaign = Campaign::new().seeds(3);
+    let failure = campaign.run::<Bypassing>().failure.unwrap();
+    assert_eq!(failure.verdict, Verdict::Vacuous);
+    assert!(failure.what.contains("/bypassing"), "{failure}");
+    campaign.allow_real_io().run::<Bypassing>().assert();
+}

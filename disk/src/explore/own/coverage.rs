@@ -36,6 +36,7 @@ const FAULTS: [&str; 5] = [
 ];
 
 pub(super) const RECOVERY_USES_DISK: &str = "a file operation after a crash";
+pub(super) const RECOVERY_HAS_OTHER_ERROR: &str = "a recovery's own error after a fault";
 
 // Each option has a limit, which is listed whenever it is on. `Explored` can't get more fields, so
 // that is also how its text tells which options were on.
@@ -46,7 +47,7 @@ pub(super) const CAPPED: &str =
     "separate losses among the oldest of more than 120 unsynced changes";
 const _: () = assert!(crate::choices::GROUPS_MAX == 120);
 pub(super) const REPLAYED: &str = "all but the replayed crashes";
-pub(super) const REAL_READS: &str = "what the check reads from outside the simulated disk";
+pub(super) const REAL_FILES: &str = "data outside the simulated disk (`allow_real_io`)";
 pub(super) const DURABILITY: &str = "whether acknowledged data survives (`integrity`)";
 const OTHER_ERRORS: &str = "wrong answers after a fault, unless they are `Inconsistent`";
 pub(super) const KNOWN_FAILURES: &str = "what follows a known failure";
@@ -55,7 +56,7 @@ pub(super) const OUT_OF_TIME: &str = "the rest of the search, because `time_limi
 pub(super) const BLOCKED_WORKERS: &str = "whether the workers that wait for a lock or a full channel at the \
                                           end are deadlocked (join them)";
 /// What the test has declared, or what hides no loss. A blind test has failed in `vacuity`.
-const FACTS: [&str; 3] = [OTHER_ERRORS, REAL_READS, DURABILITY];
+const FACTS: [&str; 3] = [OTHER_ERRORS, REAL_FILES, DURABILITY];
 /// These, `OVER_BUDGET` and `SOME_SCHEDULES` are the sampled gaps.
 const INCOMPLETE: [&str; 4] = [BLOCKED_WORKERS, CAPPED, REST_OF_WORKLOAD, OUT_OF_TIME];
 /// The summary of the schedules has a line for it.
@@ -107,6 +108,10 @@ pub(super) fn seen_in(explore: &Explore, role: Role, run: &ProcessRun) -> Seen {
         (RECOVERY_FAULT, is_recovery && run.first_fault().is_some()),
         (RECOVERY_USES_DISK, is_recovery && !run.ops.is_empty()),
         (OTHER_ERRORS, is_other),
+        (
+            RECOVERY_HAS_OTHER_ERROR,
+            is_recovery && is_other && run.first_fault().is_some(),
+        ),
     ];
     let happened = events.into_iter().filter(|(_, happened)| *happened);
     seen.extend(happened.map(|(what, _)| what));

@@ -211,10 +211,8 @@ impl Explore {
         self
     }
 
-    /// On Linux, a test fails as vacuous if the workload makes real `write`
-    /// calls and the recovery makes real `read` calls, on the calling thread: some of the store's
-    /// files seem to be real. Allow this if the calls are for something else, such as log messages
-    /// and a fixture.
+    /// On Linux, a test fails as vacuous if the recovery uses a real file that the workload has
+    /// changed. Allow this if the store keeps no data there.
     pub fn allow_real_io(mut self, allow: bool) -> Self {
         self.allow_real_io = allow;
         self

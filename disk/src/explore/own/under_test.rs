@@ -25,7 +25,7 @@ use crate::explore::point::{CrashKind, Place, Point, RecoveryRun};
 use crate::explore::search::{
     Bounds, Counts, FailedRecovery, Known, SystemUnderTest, search_beyond,
 };
-use crate::real_io::watch_real_io;
+use crate::real_io::FileAccess;
 use crate::rng::SimRng;
 use crate::{interposer, parallel};
 
@@ -274,11 +274,12 @@ impl<'a> StoreUnderTest<'a> {
 
     /// Runs the workload without a crash, and fails if a search would mean nothing.
     pub fn begin(&self, limits: &mut Vec<&'static str>) -> Result<ProcessRun, Failure> {
-        let (workload, real_io) =
-            watch_real_io(|| self.run_process(&self.new_disk(), Role::Workload, &[]));
+        let (workload, changed) = vacuity::watch(self, FileAccess::Change, || {
+            self.run_process(&self.new_disk(), Role::Workload, &[])
+        })?;
         self.check_workload(&workload)?;
         limits.extend(workload.failure().map(|_| coverage::REST_OF_WORKLOAD));
-        limits.extend(vacuity::before_search(self, &workload, real_io)?);
+        limits.extend(vacuity::before_search(self, &workload, changed)?);
         Ok(workload)
     }
 
@@ -288,8 +289,8 @@ impl<'a> StoreUnderTest<'a> {
         workload: &ProcessRun,
         counts: &Counts,
     ) -> Result<Option<&'static str>, Failure> {
-        let uses_disk = lock(&self.seen).contains(coverage::RECOVERY_USES_DISK);
-        vacuity::after_pass(self, workload, counts, uses_disk)
+        let seen = lock(&self.seen).clone();
+        vacuity::after_pass(self, workload, counts, &seen)
     }
 
     fn check_workload(&self, workload: &ProcessRun) -> Result<(), Failure> {

@@ -1,6 +1,7 @@
 //! Finds tests that cannot fail: the store is not on the simulated disk, or the check does not
 //! notice when that disk loses everything.
 
+use super::coverage::Seen;
 use super::process::{self, ProcessRun};
 use super::under_test::StoreUnderTest;
 use super::{Failure, coverage};
@@ -8,7 +9,7 @@ use crate::disk::{OpKind, OpOutcome, OpRecord, SimFs};
 use crate::explore::search::Counts;
 use crate::lines::wrapped;
 use crate::numbers::plural;
-use crate::real_io::{RealIo, watch_real_io};
+use crate::real_io::{FileAccess, RealFiles, watch_real_files};
 
 const NOT_SIMULATED: &str = "Only `afterimage_disk::std_fs` and the `Fs` that the closures are \
     given reach the simulated disk. If the store imports `std_fs` under `cfg(test)`, the test must \
@@ -36,12 +37,24 @@ pub(super) fn hint(workload: &ProcessRun) -> String {
     }
 }
 
+/// Runs a closure of the test, and returns the real files to which it has this access.
+pub(super) fn watch<T: Send>(
+    under_test: &StoreUnderTest<'_>,
+    access: FileAccess,
+    work: impl FnOnce() -> T + Send,
+) -> Result<(T, RealFiles), Failure> {
+    if under_test.explore.allow_real_io {
+        return Ok((work(), RealFiles::default()));
+    }
+    watch_real_files(access, work).map_err(|error| vacuous(&error.to_string(), ""))
+}
+
 /// Fails if the store's files are elsewhere. A search would then report crashes that mean nothing.
 /// Otherwise returns what is untested.
 pub(super) fn before_search(
     under_test: &StoreUnderTest<'_>,
     workload: &ProcessRun,
-    of_workload: RealIo,
+    changed: RealFiles,
 ) -> Result<Option<&'static str>, Failure> {
     if !workload.ops.iter().any(is_change) {
         let acks = plural(workload.acks.len() as u64, "acknowledgement");
@@ -50,24 +63,27 @@ pub(super) fn before_search(
             not_simulated(under_test),
         ));
     }
-    let end = workload.point(0);
-    // What is read only once is the setup of a library, not the store's data.
-    let reads = (0..2).all(|_| {
-        let check = || process::check(under_test, &end.disk.fork(), end.promised);
-        watch_real_io(check).1.reads > 0
-    });
-    if reads && of_workload.writes > 0 && !under_test.explore.allow_real_io {
-        let name = under_test.recovery_name();
-        return Err(vacuous(
-            &format!("the workload writes outside the simulated disk, and the {name} reads there"),
-            &format!(
-                "Both made real system calls, and no crash affects a real file. {NOT_SIMULATED} If \
-                 these calls are not for the store's data (log messages and a fixture, say), \
-                 set `Explore::allow_real_io`."
-            ),
-        ));
+    if changed.is_empty() {
+        return Ok(under_test
+            .explore
+            .allow_real_io
+            .then_some(coverage::REAL_FILES));
     }
-    Ok(reads.then_some(coverage::REAL_READS))
+    let end = workload.points.last().expect("the last point is the end");
+    let check = || process::check(under_test, &end.disk.fork(), end.promised);
+    let (_, used) = watch(under_test, FileAccess::Use, check)?;
+    let files = changed.among(&used);
+    if files.is_empty() {
+        return Ok(None);
+    }
+    let name = under_test.recovery_name();
+    Err(vacuous(
+        &format!("the workload writes outside the simulated disk, and the {name} reads there"),
+        &format!(
+            "Both use {files}, and no crash affects a real file. {NOT_SIMULATED} If the store keeps \
+             no data there, set `Explore::allow_real_io`."
+        ),
+    ))
 }
 
 /// Fails if the check could not have failed. Otherwise returns what is untested.
@@ -75,13 +91,13 @@ pub(super) fn after_pass(
     under_test: &StoreUnderTest<'_>,
     workload: &ProcessRun,
     counts: &Counts,
-    uses_disk: bool,
+    seen: &Seen,
 ) -> Result<Option<&'static str>, Failure> {
     let (name, advice) = (under_test.recovery_name(), not_simulated(under_test));
     if counts.recoveries == 0 {
         return Err(vacuous("no crash was tried", "Ask for at least one seed."));
     }
-    if !uses_disk {
+    if !seen.contains(coverage::RECOVERY_USES_DISK) {
         return Err(vacuous(
             &format!("the {name} never touched the simulated disk"),
             &format!("It has to open the store anew, and not use one in memory. {advice}"),
@@ -95,14 +111,16 @@ pub(super) fn after_pass(
     };
     // A check that works rejects a disk that lacks what was acknowledged. Each prefix is tried,
     // because the workload may delete what it wrote.
-    let rejects = |disk: &SimFs, skipped: usize| {
-        let mut acks = workload.acks[skipped..].iter().rev();
-        acks.any(|ack| process::check(under_test, &disk.fork(), ack.acked).is_err())
+    let rejections = |disk: SimFs, skipped: usize| {
+        let acks = workload.acks[skipped..].iter().rev();
+        acks.filter_map(move |ack| process::check(under_test, &disk.fork(), ack.acked).err())
     };
     let between = &workload.ops[first.ops_before..last.ops_before];
     let next_change = between.iter().find(|op| is_change(op));
-    let rejects_stale = next_change.map(|op| rejects(&workload.point(op.n).disk, 1));
-    if rejects_stale != Some(true) && !rejects(&under_test.new_disk(), 0) {
+    let of_stale = || next_change.map(|op| rejections(workload.point(op.n).disk.fork(), 1));
+    let of_empty = || rejections(under_test.new_disk(), 0);
+    let rejects_stale = of_stale().map(|mut rejections| rejections.next().is_some());
+    if rejects_stale != Some(true) && of_empty().next().is_none() {
         return Err(vacuous(
             &format!("the {name} passes on an empty disk, whatever was acknowledged"),
             &format!(
@@ -118,6 +136,20 @@ pub(super) fn after_pass(
                 "It has to look for the data of each acknowledgement. If the later ones stand for no \
                  data, leave them out. {ONLY_CONSISTENCY}"
             ),
+        ));
+    }
+    let mut all_rejections = std::iter::once_with(of_stale)
+        .flatten()
+        .flatten()
+        .chain(of_empty());
+    if seen.contains(coverage::RECOVERY_HAS_OTHER_ERROR)
+        && !all_rejections.any(|stop| stop.is_inconsistent)
+    {
+        return Err(vacuous(
+            &format!("after an I/O fault, the {name} can't tell lost data from an error"),
+            "It has failed after a fault, with another error than the injected one. That passes for \
+             the store's report of the fault, but lost data gives such an error or panic too. Return \
+             `Inconsistent` for a wrong answer.",
         ));
     }
     Ok(None)
