@@ -49,9 +49,11 @@ impl FileAttributes {
     }
 }
 
-/// An open file description of a file in the data directory.
+/// An open file description of a file on a simulated disk.
 pub struct DataFile {
     pub file: Rc<OpenFile>,
+    /// The file is in a container's writable layer, and not in the data directory.
+    pub is_in_layer: bool,
     /// The real description never has `O_DIRECT`, because its file is in memory.
     pub is_direct: Cell<bool>,
     /// Requests in flight share one copy of the descriptor, so that the tracer does not run out.
@@ -62,7 +64,17 @@ impl DataFile {
     pub fn new(file: OpenFile, flags: i32) -> Rc<DataFile> {
         Rc::new(DataFile {
             file: Rc::new(file),
+            is_in_layer: false,
             is_direct: Cell::new(flags & libc::O_DIRECT != 0),
+            copy: RefCell::default(),
+        })
+    }
+
+    pub fn in_layer(file: OpenFile) -> Rc<DataFile> {
+        Rc::new(DataFile {
+            file: Rc::new(file),
+            is_in_layer: true,
+            is_direct: Cell::new(false),
             copy: RefCell::default(),
         })
     }

@@ -1,11 +1,13 @@
 //! What a simulator gives a machine, and what it gets back.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::sync::Arc;
+
+use afterimage_disk::disk::Keep;
 
 use crate::objects::Packet;
 
@@ -92,8 +94,18 @@ pub enum LayerEntry {
         bytes: Arc<[u8]>,
     },
     Link(PathBuf),
+    /// Another name of the file at this earlier path.
+    HardLink(PathBuf),
     Socket,
     Removed,
+}
+
+/// What a power cut has done to the files of containers, outside their volumes.
+pub struct LayerLosses {
+    /// The effects that have survived, as a plan names them.
+    pub kept: Keep,
+    /// The paths that have lost a change.
+    pub paths: BTreeSet<PathBuf>,
 }
 
 /// The faults that are in force during one call of `Machine::run`.
@@ -172,7 +184,7 @@ pub enum GuestError {
     Start { step: String, cause: io::Error },
     #[error("{0}")]
     Unsupported(String),
-    #[error("the simulated disk and the data directory differ: {0}")]
+    #[error("the simulated disk and the real files differ: {0}")]
     Diverged(String),
     #[error("the run was interrupted")]
     Interrupted,

@@ -23,7 +23,7 @@ use crate::objects::{ObjectId, Progress, Table};
 use crate::sandbox::Sandbox;
 use crate::tracee::{Registers, Tracee};
 use crate::vdso::SharedClock;
-use calls::{AfterCall, Aio, FutexKey, SyncedWrite};
+use calls::{Aio, FutexKey, SyncedWrite};
 pub use cores::Cores;
 use preemption::Preemption;
 use stalls::Stall;
@@ -120,7 +120,7 @@ struct Thread {
 struct Process {
     /// The real kernel has an unused placeholder under each of these numbers.
     objects: Table,
-    /// The open files of the data directory.
+    /// The open files of the data directory, and those of a container's layer that may be changed.
     files: BTreeMap<i32, Rc<DataFile>>,
     auxv: Vec<[u64; 2]>,
     has_shared_maps: bool,
@@ -160,7 +160,8 @@ pub struct System {
     /// Decides the order of the entries of directories.
     listing_salt: u64,
     preemption: Option<Preemption>,
-    after_call: Option<AfterCall>,
+    /// The latest call may have added a real file with assertions.
+    may_have_assertion_files: bool,
     clock: SharedClock,
     sandbox: Sandbox,
 }

@@ -26,7 +26,7 @@ mod vdso;
 pub mod __private {
     pub use crate::interface::{
         ASSERTIONS_PATH, Conditions, Container, Core, Event, GuestError, Layer, LayerEntry,
-        Program, Setup, Stream,
+        LayerLosses, Program, Setup, Stream,
     };
     pub use crate::machine::Machine;
     pub use crate::objects::{Packet, PacketKind};

@@ -4,19 +4,20 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::path::{Path, PathBuf};
 
-use afterimage_disk::disk::SimFs;
+use afterimage_disk::__private::date_operations;
+use afterimage_disk::disk::{Fates, Profile, SimFs};
 use afterimage_disk::recording::Frame;
-use afterimage_disk::rng::{SimRng, hash};
+use afterimage_disk::rng::SimRng;
 
 use crate::boot::Boot;
 use crate::call_sites::CallSites;
 use crate::data_dir::FileAttributes;
 use crate::harshness::Harshness;
-use crate::interface::{Conditions, Core, Event, GuestError, Program, Setup, Stream};
+use crate::interface::{Conditions, Core, Event, GuestError, LayerLosses, Program, Setup, Stream};
 use crate::kernel::{Cores, Kernel, System, Turns};
 use crate::memory::SECOND_NS;
 use crate::objects::{Objects, Packet};
-use crate::sandbox::{AssertionFiles, Changes, WriteBack};
+use crate::sandbox::{AssertionFiles, Changes};
 
 /// The time at which a simulation begins. It leaves room for each machine's earlier boot.
 pub const START_NS: u64 = 1_000_000 * SECOND_NS;
@@ -65,11 +66,11 @@ impl Machine {
             wall_offset_ns: START_DATE_NS - START_NS,
             boot: Boot::first(START_NS, &mut rng),
             harshness,
+            changes: Changes::new(setup.seed, Profile::default()),
             setup,
             now_ns: START_NS,
             rng,
             attributes: FileAttributes::default(),
-            changes: Changes::default(),
             assertion_files: AssertionFiles::default(),
             events: Vec::new(),
             refused: BTreeSet::new(),
@@ -139,18 +140,21 @@ impl Machine {
         &self.hardware.changes.dirs
     }
 
-    /// The next start gets a new container, or an empty `/tmp`.
-    pub fn discard_container(&mut self) {
-        self.hardware.changes.discard();
+    /// The next start gets a new container, on an empty disk with this profile, or an empty `/tmp`.
+    pub fn renew_container(&mut self, profile: Profile) {
+        let new = Changes::new(self.hardware.setup.seed, profile);
+        let old = mem::replace(&mut self.hardware.changes, new);
+        self.hardware.changes.dirs = old.dirs;
     }
 
-    /// A round of the kernel's flusher, for the files of containers. The rounds are 5 s apart.
-    pub fn age_containers(&mut self) -> Result<(), GuestError> {
-        self.hardware.changes.write_back(WriteBack::Aged)
+    /// The disk that has the files of containers, outside their volumes.
+    pub fn container_disk(&self) -> &SimFs {
+        &self.hardware.changes.layers.disk
     }
 
-    pub fn sync_containers(&mut self) -> Result<(), GuestError> {
-        self.hardware.changes.write_back(WriteBack::All)
+    /// Call this after [`Machine::cut_power`].
+    pub fn cut_power_of_containers(&mut self, fates: &Fates) -> LayerLosses {
+        self.hardware.changes.layers.cut_power(fates)
     }
 
     /// The lines of assertions that a stop has left, for a machine that will not run again.
@@ -206,6 +210,7 @@ impl Machine {
                 disk_us: &mut *conditions.disk_us,
             };
             exit = kernel.run()?;
+            date_operations(self.container_disk(), now_us);
         }
         if exit.is_some() {
             self.kill(now_us)?;
@@ -217,6 +222,7 @@ impl Machine {
 
     /// Passes the stores into shared maps of any size on to the disk, where they are still unsynced.
     pub fn flush_maps(&mut self) -> Result<(), GuestError> {
+        self.hardware.changes.layers.write_back_maps(None)?;
         let system = self.system.as_mut();
         Ok(system.map_or(Ok(()), System::flush_maps)?)
     }
@@ -291,9 +297,8 @@ impl Machine {
         stopped
     }
 
-    /// Like `kill`, but no peer is told, and no packet is answered until the next start. Returns the
-    /// paths of containers, outside the disk, that have lost a change.
-    pub fn cut_power(&mut self, now_us: u64) -> Result<BTreeSet<PathBuf>, GuestError> {
+    /// Like `kill`, but no peer is told, and no packet is answered until the next start.
+    pub fn cut_power(&mut self, now_us: u64) -> Result<(), GuestError> {
         let stopped = self.kill(now_us);
         let hardware = &mut self.hardware;
         hardware
@@ -305,12 +310,8 @@ impl Machine {
             hardware.harshness,
         );
         self.has_power = false;
-        stopped?;
-        // The journal may have been committed just now, which leaves new files without their content.
-        if hash(&[hardware.setup.seed, now_us]).is_multiple_of(2) {
-            hardware.changes.write_back(WriteBack::None)?;
-        }
-        Ok(hardware.changes.cut_power())
+        hardware.changes.clear_memory();
+        stopped
     }
 
     /// Holds one thread of any process for `for_us`, while the others go on. `choice` selects it

@@ -31,7 +31,7 @@ pub use changes::Changes;
 use child::Step;
 pub use proc_dir::numbers_in;
 pub use system_files::CGROUP_DIR;
-pub use writable_layer::{WritableLayer, WriteAccess, WriteBack};
+pub use writable_layer::WritableLayers;
 
 /// The user and group of all programs and files, whoever runs the simulation. Some servers refuse root.
 pub const NOBODY: u32 = 65534;
@@ -49,6 +49,7 @@ impl Drop for Init {
 /// All other processes must be reaped before this is dropped.
 pub struct Sandbox {
     root: File,
+    /// The first is that of the root.
     own_devices: Vec<u64>,
     pub cgroup_device: u64,
     pub container: Option<Arc<Container>>,
@@ -209,6 +210,11 @@ impl Sandbox {
     /// Whether the file was last changed before the machine's start, and so is one of its image.
     pub fn is_older(&self, file: &Stat) -> bool {
         (file.st_mtime, file.st_mtime_nsec.cast_signed()) < self.created
+    }
+
+    /// Whether a directory with this device is in a container's writable layer.
+    pub fn is_layer_device(&self, device: u64) -> bool {
+        self.container.is_some() && self.own_devices[0] == device
     }
 
     pub fn is_own_device(&self, device: u64) -> bool {

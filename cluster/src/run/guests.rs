@@ -150,7 +150,7 @@ impl ProgramRun {
         let guest = self.guest(id);
         guest.started_us = None;
         guest.last.power_cut_us = Some(now_us);
-        let cut = self.cut_power_of_machine(id);
+        let cut = guest.machine.cut_power(now_us);
         self.lose_jobs(id);
         self.unless_broken(id, cut);
         self.take_file_operations(id);

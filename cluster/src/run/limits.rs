@@ -88,12 +88,14 @@ impl ProgramRun {
             .map(|it| (allocated_bytes(&it.disk), it.id));
         let disk_bytes: u64 = sizes.clone().map(|(bytes, _)| bytes).sum();
         let (largest_bytes, largest) = sizes.max().expect("a cluster has a node");
-        let unsynced: u64 = (self
-            .world
-            .machines
-            .iter()
-            .map(|it| unsynced_bytes(&it.disk)))
-        .sum();
+        let unsynced: u64 = (self.world.machines.iter().map(|machine| &machine.disk))
+            .chain(
+                self.guests
+                    .iter()
+                    .map(|guest| guest.machine.container_disk()),
+            )
+            .map(unsynced_bytes)
+            .sum();
         self.unchecked_bytes = 0;
         let operations = self.history.lines as u64 / 2;
         let bytes =

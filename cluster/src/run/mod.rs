@@ -47,7 +47,7 @@ use std::mem;
 use std::sync::Arc;
 
 use afterimage_disk::__private::FateRow;
-use afterimage_disk::disk::Keep;
+use afterimage_disk::disk::{Fates, Keep};
 use afterimage_disk::rng::hash;
 use afterimage_engine::NodeId;
 use afterimage_guest::__private::{Layer, Program};
@@ -373,6 +373,10 @@ impl Members for ProgramRun {
         self.guest(node).machine.move_syncs(end_us);
     }
 
+    fn cut_power_of_other_disks(&mut self, node: NodeId, fates: &Fates) -> Keep {
+        self.cut_power_of_containers(node, fates)
+    }
+
     fn note_fates(&mut self, node: NodeId, fates: &[FateRow]) {
         self.note_oldest_loss(node, fates);
     }
@@ -446,6 +450,7 @@ impl ProgramRun {
             let id = NodeId(index as u64 + 1);
             let (mut machine, program) =
                 machines.create(index, hash(&[seed, id.0]), cpus, traces_calls);
+            machine.renew_container(plan.disk.profile);
             machine.stop_when(runner.is_interrupted);
             GuestState::new(id, *role, machine, program)
         });

@@ -153,7 +153,8 @@ impl ProgramRun {
         (machine.disk, machine.armed_crash) = (disk, None);
         machine.full_steps.clear();
         self.guest(node).syncs.cut_power();
-        self.guest(node).machine.discard_container();
+        let profile = self.world.plan.disk.profile;
+        self.guest(node).machine.renew_container(profile);
         self.fill_new_disk(node);
     }
 

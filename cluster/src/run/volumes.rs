@@ -16,6 +16,7 @@ fn write_all(disk: &SimFs, files: &Layer) -> io::Result<()> {
             LayerEntry::Dir { .. } => process.create_dir(path)?,
             LayerEntry::File { bytes, .. } => process.create_file(path)?.write_all_at(bytes, 0)?,
             LayerEntry::Link(target) => process.symlink(&target.to_string_lossy(), path)?,
+            LayerEntry::HardLink(target) => process.link(target, path)?,
             LayerEntry::Socket | LayerEntry::Removed => {}
         }
     }

@@ -2,9 +2,9 @@
 //! of what a power cut loses.
 
 use afterimage_disk::__private::{FLUSH_EVERY_US, FateRow, expire_changes};
+use afterimage_disk::disk::{Fates, Keep};
 use afterimage_engine::NodeId;
-use afterimage_guest::__private::GuestError;
-use afterimage_sim::run::Safeguard;
+use afterimage_guest::__private::LayerLosses;
 
 use super::ProgramRun;
 use super::guests::Turn;
@@ -28,10 +28,9 @@ impl ProgramRun {
             }
             if now_us.is_multiple_of(FLUSH_EVERY_US) {
                 self.take_turn(node, Turn::FlushMaps);
-                let aged = self.guest(node).machine.age_containers();
-                self.unless_broken(node, aged);
             }
             expire_changes(&self.world.machine(node).disk, now_us);
+            expire_changes(self.guest(node).machine.container_disk(), now_us);
         }
     }
 
@@ -39,19 +38,15 @@ impl ProgramRun {
         for node in self.world.ids() {
             self.take_turn(node, Turn::FlushMaps);
             self.world.machine(node).disk.sync_all();
-            let synced = self.guest(node).machine.sync_containers();
-            self.unless_broken(node, synced);
+            self.guest(node).machine.container_disk().sync_all();
         }
     }
 
-    /// Cuts the power of a node's machine. The simulated disk does not have the files outside a container's
-    /// volumes, so the trace gets their losses here.
-    pub(super) fn cut_power_of_machine(&mut self, node: NodeId) -> Result<(), GuestError> {
+    /// The files outside a container's volumes have a disk of their own, so the trace gets their losses here.
+    pub(super) fn cut_power_of_containers(&mut self, node: NodeId, fates: &Fates) -> Keep {
         let now_us = self.world.now_us;
-        if self.world.options.safeguard == Some(Safeguard::NothingLost) {
-            self.guest(node).machine.sync_containers()?;
-        }
-        let lost = self.guest(node).machine.cut_power(now_us)?;
+        let LayerLosses { kept, paths: lost } =
+            self.guest(node).machine.cut_power_of_containers(fates);
         if !lost.is_empty() && self.world.recorder.has_walkthrough() {
             let paths = Vec::from_iter(lost.iter().map(|path| format!("`{}`", path.display())));
             let paths = excerpt(
@@ -64,7 +59,7 @@ impl ProgramRun {
             self.trace_program(node, LineKind::Log, "log", text);
             self.trace.lost_outside.insert((node, now_us), paths);
         }
-        Ok(())
+        kept
     }
 
     pub(super) fn note_oldest_loss(&mut self, node: NodeId, fates: &[FateRow]) {

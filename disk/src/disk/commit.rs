@@ -12,7 +12,7 @@ use super::inode::Length;
 use super::keep::OpId;
 use super::names::NameOp;
 use super::pending::{FilePending, Stage};
-use super::profile::{MetadataLog, Tear};
+use super::profile::{MetadataLog, NameOrder, Tear};
 use super::range_sync::PartialSync;
 use super::rules::BlockChange;
 use super::state::State;
@@ -142,7 +142,17 @@ impl State {
 
     /// Like `persist_names`, without the lengths and data that a commit of the log would persist.
     pub fn persist_only_names(&mut self, dir: Option<u64>, chosen: impl FnMut(&NameOp) -> bool) {
-        let durable = self.names.sync(self.profile.names, dir, chosen);
+        self.persist_names_in_order(self.profile.names, dir, chosen);
+    }
+
+    /// `order` decides which earlier operations become durable with the chosen ones.
+    pub fn persist_names_in_order(
+        &mut self,
+        order: NameOrder,
+        dir: Option<u64>,
+        chosen: impl FnMut(&NameOp) -> bool,
+    ) {
+        let durable = self.names.sync(order, dir, chosen);
         self.update_paths(durable.delta);
         for pending in &durable.ops {
             self.no_longer_pending(&pending.change);

@@ -60,6 +60,7 @@ mod ops;
 pub(crate) mod page_cache;
 mod paging;
 mod pending;
+pub(crate) mod preexisting;
 mod process;
 mod profile;
 mod range_sync;

@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::rc::Rc;
 
-use afterimage_disk::disk::{OpenFile, is_injected};
+use afterimage_disk::disk::{OpenFile, SimFs, is_injected};
 use afterimage_disk::fs::FileExt as _;
 
 use super::{DataDir, PAGE, changes, real_pages};
@@ -25,22 +25,38 @@ pub struct MappedFile {
     pub dirty_pages: BTreeSet<u64>,
 }
 
+impl MappedFile {
+    pub fn new(file: Rc<OpenFile>, real: File) -> Self {
+        MappedFile {
+            file,
+            real,
+            was_writable: false,
+            dirty_pages: BTreeSet::new(),
+        }
+    }
+
+    /// Writes the stores to `disk`, which has the file.
+    pub fn write_back(&mut self, disk: &SimFs) -> io::Result<()> {
+        let len = self.real.metadata()?.len();
+        let old = super::simulated_pages(disk, self.file.id());
+        let new = real_pages(&self.real)?;
+        for (offset, page) in changes(&old, &new, &self.dirty_pages) {
+            let page_len = PAGE.min(len.saturating_sub(offset) as usize);
+            self.file.write_all_at(&page[..page_len], offset)?;
+            self.dirty_pages.remove(&offset);
+        }
+        Ok(())
+    }
+}
+
 impl DataDir {
     /// Writes the stores into the maps of one file, or of all, to the simulated disk.
     pub fn write_back(&mut self, only: Option<u64>) -> io::Result<()> {
         self.collect_watched_stores();
         let is_chosen = |mapped: &MappedFile| only.is_none_or(|id| id == mapped.file.id());
         for mapped in self.mapped.values_mut() {
-            if !mapped.was_writable || !is_chosen(mapped) {
-                continue;
-            }
-            let len = mapped.real.metadata()?.len();
-            let old = super::simulated_pages(&self.disk, mapped.file.id());
-            let new = real_pages(&mapped.real)?;
-            for (offset, page) in changes(&old, &new, &mapped.dirty_pages) {
-                let page_len = PAGE.min(len.saturating_sub(offset) as usize);
-                mapped.file.write_all_at(&page[..page_len], offset)?;
-                mapped.dirty_pages.remove(&offset);
+            if mapped.was_writable && is_chosen(mapped) {
+                mapped.write_back(&self.disk)?;
             }
         }
         Ok(())

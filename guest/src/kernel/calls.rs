@@ -37,7 +37,6 @@ use crate::interface::{Event, GuestError};
 use crate::memory::Memory;
 use crate::tracee::{call_of, with_call};
 pub(super) use aio::Aio;
-pub(super) use container_files::AfterCall;
 pub(super) use futex::FutexKey;
 pub(super) use syncs::SyncedWrite;
 
@@ -268,6 +267,12 @@ impl From<Errno> for CallError {
 impl From<io::Error> for CallError {
     fn from(error: io::Error) -> Self {
         CallError::Fatal(error.into())
+    }
+}
+
+impl From<GuestError> for CallError {
+    fn from(error: GuestError) -> Self {
+        CallError::Fatal(error)
     }
 }
 

@@ -70,7 +70,7 @@ impl System {
             aio: calls::Aio::default(),
             listing_salt: hardware.rng.next_u64(),
             preemption: None,
-            after_call: None,
+            may_have_assertion_files: false,
             clock: SharedClock::new(&clock)?,
             sandbox,
         };

@@ -13,7 +13,7 @@ use rustix::fs::OFlags;
 use rustix::io::Errno;
 
 use super::Sandbox;
-use super::tree::FoundFile;
+use super::tree::read_file;
 use crate::data_dir::own_path;
 use crate::interface::{ASSERTIONS_PATH, Event, GuestError, Stream};
 
@@ -99,12 +99,7 @@ fn contents(sandbox: &Sandbox) -> Result<BTreeMap<PathBuf, Arc<[u8]>>, GuestErro
         let real = &own_path(&opened);
         let status = &real.metadata()?;
         if status.is_file() {
-            let bytes = FoundFile {
-                path: &path,
-                real,
-                status,
-            }
-            .read()?;
+            let bytes = read_file(real, &path, status)?;
             all.insert(path, bytes);
         }
     }

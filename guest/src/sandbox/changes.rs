@@ -3,27 +3,27 @@
 //! | files | after a kill | after a power cut |
 //! |---|---|---|
 //! | `/tmp` and `/dev/shm` of a machine without an image | kept | empty |
-//! | a container's, with its `/tmp` | kept | what is synced |
+//! | a container's, with its `/tmp` | kept | what the layer's own disk keeps |
 //! | a container's `/dev/shm` | empty, because Docker mounts a new one at each start | empty |
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::mem;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
+use afterimage_disk::disk::Profile;
+
 use super::Sandbox;
 use super::child::HELD;
 use super::tree::read_tree;
-use super::writable_layer::{WritableLayer, WriteBack};
+use super::writable_layer::WritableLayers;
 use crate::data_dir::own_path;
 use crate::interface::{Container, GuestError, Layer, LayerEntry};
 
 const TEMPORARY_DIRS: [&str; 2] = ["/tmp", "/dev/shm"];
 
-#[derive(Default)]
 pub struct Changes {
-    /// By the root of the image over which each lies. An action may run another image between two starts.
-    layers: BTreeMap<PathBuf, WritableLayer>,
+    pub layers: WritableLayers,
     /// The temporary directories of the latest start. A descriptor keeps its filesystem in memory, so the
     /// files are read only if another start needs them.
     temporary: Vec<(&'static Path, OwnedFd)>,
@@ -32,18 +32,22 @@ pub struct Changes {
 }
 
 impl Changes {
-    pub fn layer_of(&mut self, container: &Container) -> &mut WritableLayer {
-        self.layers.entry(container.root.clone()).or_default()
+    pub fn new(seed: u64, profile: Profile) -> Self {
+        Changes {
+            layers: WritableLayers::new(seed, profile),
+            temporary: Vec::new(),
+            dirs: BTreeSet::new(),
+        }
     }
 
     /// The files with which a start begins.
     pub fn for_start(&mut self, container: Option<&Container>) -> Result<Layer, GuestError> {
         if let Some(container) = container {
-            return Ok(self.layer_of(container).cached.clone());
+            return Ok(self.layers.for_start(container));
         }
         let mut files = Layer::new();
         for (dir, held) in mem::take(&mut self.temporary) {
-            files.extend(read_tree(&own_path(&held), dir, &mut |file| file.read())?);
+            files.extend(read_tree(&own_path(&held), dir)?);
         }
         Ok(files)
     }
@@ -52,7 +56,8 @@ impl Changes {
     pub fn start(&mut self, sandbox: &Sandbox) -> Result<(), GuestError> {
         if let Some(container) = &sandbox.container {
             let upper = sandbox.init.0.caller().descriptor(HELD as u64 + 1);
-            return Ok(self.layer_of(container).start(upper)?);
+            let root = sandbox.on_host(Path::new("/"));
+            return Ok(self.layers.start(container, root, upper)?);
         }
         for dir in TEMPORARY_DIRS.map(Path::new) {
             if dir != sandbox.data_dir {
@@ -67,9 +72,7 @@ impl Changes {
         let Some(container) = &sandbox.container else {
             return Ok(());
         };
-        let layer = self.layers.entry(container.root.clone()).or_default();
-        layer.stop()?;
-        for (path, entry) in &layer.cached {
+        for (path, entry) in &self.layers.stop()? {
             if let (LayerEntry::File { .. }, Some(parent)) = (entry, path.parent()) {
                 let is_old = |dir: &&Path| {
                     let found = container.on_host(dir).symlink_metadata();
@@ -83,21 +86,8 @@ impl Changes {
         Ok(())
     }
 
-    /// No program may run.
-    pub fn discard(&mut self) {
-        self.layers.clear();
+    /// Drops what is only in the machine's memory. No program may run.
+    pub fn clear_memory(&mut self) {
         self.temporary.clear();
-    }
-
-    pub fn write_back(&mut self, which: WriteBack) -> Result<(), GuestError> {
-        let mut layers = self.layers.values_mut();
-        layers.try_for_each(|layer| layer.write_back(which))
-    }
-
-    /// No program may run. Returns the paths of containers that have lost a change.
-    pub fn cut_power(&mut self) -> BTreeSet<PathBuf> {
-        self.temporary.clear();
-        let layers = self.layers.values_mut();
-        layers.flat_map(WritableLayer::cut_power).collect()
     }
 }

@@ -44,6 +44,10 @@ pub enum Step {
         target: CString,
         at: CString,
     },
+    HardLink {
+        target: CString,
+        at: CString,
+    },
     /// Any entry but a link.
     Entry(CString, LayerEntry),
     Tmpfs(CString, &'static CStr),
@@ -173,6 +177,7 @@ impl Step {
             | Step::File(at, _)
             | Step::Entry(at, _)
             | Step::Symlink { at, .. }
+            | Step::HardLink { at, .. }
             | Step::Bind { to: at, .. } => (format!("create {at:?} for the machine"), false),
             Step::Hold(path) | Step::Enter(path) => (format!("enter {path:?}"), false),
             Step::AwaitTracer | Step::Serve | Step::SkipIds { .. } => {
@@ -206,6 +211,7 @@ impl Step {
                     result => result,
                 },
                 Step::Symlink { target, at } => call!(SYS_symlink, target.as_ptr(), at.as_ptr()),
+                Step::HardLink { target, at } => call!(SYS_link, target.as_ptr(), at.as_ptr()),
                 Step::Entry(path, entry) => create_entry(path, entry),
                 Step::Tmpfs(path, options) => mount(c"tmpfs", path, options),
                 Step::Overlay(path, options) => mount(c"overlay", path, options),
@@ -318,7 +324,9 @@ fn create_entry(path: &CStr, entry: &LayerEntry) -> io::Result<()> {
         }
         LayerEntry::Socket => return Ok(node(FileType::Socket)?),
         LayerEntry::Removed => return Ok(node(FileType::CharacterDevice)?),
-        LayerEntry::Link(_) => return Err(io::ErrorKind::InvalidInput.into()),
+        LayerEntry::Link(_) | LayerEntry::HardLink(_) => {
+            return Err(io::ErrorKind::InvalidInput.into());
+        }
     };
     Ok(rustix::fs::chmod(path, Mode::from_raw_mode(mode))?)
 }

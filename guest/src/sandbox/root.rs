@@ -184,6 +184,10 @@ impl RootPlan {
                     target: text(target)?,
                     at,
                 },
+                LayerEntry::HardLink(target) => Step::HardLink {
+                    target: below(root, target)?,
+                    at,
+                },
                 _ => Step::Entry(at, entry.clone()),
             });
         }

@@ -14,22 +14,6 @@ use crate::interface::{GuestError, Layer, LayerEntry};
 /// The size of each filesystem in memory. Only sparse files can be longer.
 const BYTES_MAX: u64 = 1 << 30;
 
-/// A regular file of a machine.
-pub struct FoundFile<'a> {
-    /// In the machine.
-    pub path: &'a Path,
-    /// For the tracer.
-    pub real: &'a Path,
-    pub status: &'a Metadata,
-}
-
-impl FoundFile<'_> {
-    pub fn read(&self) -> Result<Arc<[u8]>, GuestError> {
-        check_size(self.status.len(), self.path)?;
-        with_access(self.real, self.status, || Ok(fs::read(self.real)?.into()))
-    }
-}
-
 fn check_size(bytes: u64, path: &Path) -> Result<(), GuestError> {
     if bytes > BYTES_MAX {
         let what = "its files outside the data directory exceed 1 GiB";
@@ -57,64 +41,72 @@ fn with_access<T>(
     result
 }
 
-type ReadContent<'a> = dyn FnMut(FoundFile) -> Result<Arc<[u8]>, GuestError> + 'a;
-
-/// All that is below `real`, which is `dir` in the machine, without other filesystems. `content` gives
-/// the bytes that each file has in the layer.
-pub fn read_tree(
-    real: &Path,
-    dir: &Path,
-    content: &mut ReadContent<'_>,
-) -> Result<Layer, GuestError> {
+/// All that is below `real`, which is `dir` in the machine, without other filesystems.
+pub fn read_tree(real: &Path, dir: &Path) -> Result<Layer, GuestError> {
     let status = real.metadata()?;
     let mut reader = TreeReader {
         layer: Layer::new(),
         device: status.dev(),
         bytes: 0,
-        content,
     };
     with_access(real, &status, || reader.read_dir(real, dir))?;
     Ok(reader.layer)
 }
 
-struct TreeReader<'a> {
+/// The content of the regular file at `real`, which is `path` in the machine.
+pub fn read_file(real: &Path, path: &Path, status: &Metadata) -> Result<Arc<[u8]>, GuestError> {
+    check_size(status.len(), path)?;
+    with_access(real, status, || Ok(fs::read(real)?.into()))
+}
+
+/// The entry at `real`, which is `path` in the machine. A directory does not count as opaque.
+pub fn read_entry(real: &Path, path: &Path) -> Result<LayerEntry, GuestError> {
+    let status = real.symlink_metadata()?;
+    let (kind, mode) = (status.file_type(), status.mode() & 0o1777);
+    Ok(if kind.is_dir() {
+        let is_opaque = false;
+        LayerEntry::Dir { mode, is_opaque }
+    } else if kind.is_file() {
+        let bytes = read_file(real, path, &status)?;
+        LayerEntry::File { mode, bytes }
+    } else if kind.is_symlink() {
+        LayerEntry::Link(fs::read_link(real)?)
+    } else if kind.is_socket() {
+        LayerEntry::Socket
+    } else {
+        LayerEntry::Removed
+    })
+}
+
+struct TreeReader {
     layer: Layer,
     device: u64,
     bytes: u64,
-    content: &'a mut ReadContent<'a>,
 }
 
-impl TreeReader<'_> {
+impl TreeReader {
     fn read_dir(&mut self, real: &Path, dir: &Path) -> Result<(), GuestError> {
         for found in fs::read_dir(real)? {
             let found = found?;
             let (real, path) = (found.path(), dir.join(found.file_name()));
             let status = found.metadata()?;
-            let (kind, mode) = (status.file_type(), status.mode() & 0o1777);
-            let entry = if status.dev() != self.device {
+            if status.dev() != self.device {
                 continue;
-            } else if kind.is_dir() {
-                let is_opaque = with_access(&real, &status, || {
+            }
+            if status.is_file() {
+                self.bytes = self.bytes.saturating_add(status.len());
+                check_size(self.bytes, &path)?;
+            }
+            let mut entry = read_entry(&real, &path)?;
+            if let LayerEntry::Dir {
+                is_opaque: hides, ..
+            } = &mut entry
+            {
+                *hides = with_access(&real, &status, || {
                     self.read_dir(&real, &path)?;
                     Ok(is_opaque(&real)?)
                 })?;
-                LayerEntry::Dir { mode, is_opaque }
-            } else if kind.is_file() {
-                self.bytes = self.bytes.saturating_add(status.len());
-                check_size(self.bytes, &path)?;
-                let bytes = (self.content)(FoundFile {
-                    path: &path,
-                    real: &real,
-                    status: &status,
-                })?;
-                LayerEntry::File { mode, bytes }
-            } else if kind.is_symlink() {
-                LayerEntry::Link(fs::read_link(&real)?)
-            } else if kind.is_socket() {
-                LayerEntry::Socket
-            } else {
-                LayerEntry::Removed
-            };
+            }
             self.layer.insert(path, entry);
         }
         Ok(())

@@ -25,13 +25,48 @@ int main(int argc, char **argv) {
 }
 "#;
 
+/// Changes the first and the third page of `/pages`, and syncs only the third.
+const RANGE_C: &str = r#"
+#define _GNU_SOURCE
+#include <fcntl.h>
+#include <sys/mman.h>
+#include <sys/uio.h>
+#include <unistd.h>
+int main(int argc, char **argv) {
+    int file = open("/pages", O_RDWR);
+    char way = argv[1][0], *map = mmap(0, 8193, PROT_WRITE, MAP_SHARED, file, 0);
+    if (way == 'm') return map[0] = map[8192] = 'n', msync(map + 8192, 1, MS_SYNC);
+    if (pwrite(file, "n", 1, 0) != 1) return 1;
+    if (way == 'o') return pwrite(open("/pages", O_WRONLY | O_DSYNC), "n", 1, 8192) != 1;
+    return pwritev2(file, &(struct iovec){"n", 1}, 1, 8192, RWF_DSYNC) != 1;
+}
+"#;
+
+fn first_and_later(script: &str, show: &str) -> String {
+    format!(
+        "if [ -e /data/started ]; then echo '>' $({show}); else touch /data/started; sync; {script}; fi"
+    )
+}
+
 impl Shell {
+    /// Like `left_by`, for a power cut that keeps nothing on a disk with this profile.
+    #[track_caller]
+    fn left_on(&self, profile: &str, script: &str, show: &str) -> String {
+        self.put_cluster(&file(&node("app", &first_and_later(script, show))), CUT);
+        self.put(
+            "a.plan",
+            &self.read("a.plan").replace("ext4-ordered", profile),
+        );
+        let trace = self.runs_to_its_end(&format!("{REPLAY} --trace"));
+        let mut lines = trace.lines().filter(|line| line.contains(" log "));
+        let shown = lines.find_map(|line| line.split_once('>'));
+        shown.expect("it has started again").1.trim().to_owned()
+    }
+
     /// What `show` prints at the last start of a node that has run `script` at its first.
     #[track_caller]
     fn left_by(&self, image: &str, script: &str, show: &str, steps: &str) -> String {
-        let script = format!(
-            "if [ -e /data/started ]; then echo '>' $({show}); else touch /data/started; sync; {script}; fi"
-        );
+        let script = first_and_later(script, show);
         self.printed(&file(&node(image, &script)), steps)
             .pop()
             .expect("it has started again")
@@ -78,7 +113,8 @@ fn a_power_cut_loses_what_a_container_has_not_synced_outside_its_volumes() {
         ("printf new >/f; sync /data/started", CUT, "old"),
         ("printf new >>/old; sync /", CUT, "old"),
         ("printf new >/t; mv /t /old; sync /", CUT, ""),
-        ("printf new >/old; sync /", CUT, ""),
+        ("printf new >/old; sync /", CUT, "old"),
+        ("printf new >/old; touch /other; sync /", CUT, ""),
         (
             "mv /old /f; chmod 0 /f; sync /; chmod 644 /f; sync /",
             CUT,
@@ -110,20 +146,80 @@ fn a_power_cut_loses_what_a_container_has_not_synced_outside_its_volumes() {
 }
 
 #[test]
-fn a_power_cut_may_or_may_not_keep_an_unsynced_directory_entry_of_a_container() {
+fn a_sync_of_a_range_leaves_the_other_pages_of_a_containers_file_unsynced() {
     let shell = require!(with_base_image());
-    let script = "echo '>' [$(ls /tmp)]; rm -f /tmp/a; sync; touch /tmp/a";
-    let cuts = (1..=9).map(|number| format!("s{number} @{number}00 crash n1 keep=none down=20\n"));
+    shell.put("range.c", RANGE_C);
+    let build = "cc -static -o range ../range.c; printf 'o%8191so' '' >pages";
+    shell.add_layer("base", "app", build, "range pages");
+    for (profile, script, expected) in [
+        ("ext4-ordered", "/range msync", "o n"),
+        ("ext4-ordered", "/range osync", "o n"),
+        ("ext4-ordered", "/range rwf", "o n"),
+        ("ext4-ordered", "/range msync; sync /pages", "n n"),
+        ("btrfs", "/range msync", "n n"),
+    ] {
+        let left = shell.left_on(profile, script, "cat /pages");
+        assert_eq!(left, expected, "{profile}: {script}");
+    }
+}
+
+#[test]
+fn the_profile_decides_which_directory_entries_of_a_container_are_durable() {
+    let shell = require!(with_base_image());
+    shell.add_layer("base", "app", "mkdir -p a/b; printf old >a/b/old", "a");
+    let only_file = "printf new >/a/b/new; sync /a/b/new";
+    for (profile, script, expected) in [
+        ("ext4-ordered", only_file, "newold"),
+        ("posix-worst", only_file, "old"),
+        // What the image has needs no sync.
+        ("posix-worst", &format!("{only_file} /a/b"), "newold"),
+        (
+            "posix-worst",
+            "printf er >>/a/b/old; sync /a/b/old",
+            "older",
+        ),
+        ("posix-worst", "rm /a/b/old; sync /a", "old"),
+        ("posix-worst", "rm /a/b/old; sync /a/b", ""),
+        // The first change of an image's file commits nothing else.
+        ("ext4-ordered", "ln -s old /a/b/link; : >>/a/b/old", "old"),
+    ] {
+        let left = shell.left_on(profile, script, "cat /a/b/*");
+        assert_eq!(left, expected, "{profile}: {script}");
+    }
+}
+
+#[test]
+fn a_container_starts_again_with_each_kind_of_change() {
+    let shell = require!(with_base_image());
+    let build = "mkdir -p t/gone t/renewed; touch t/gone/a t/renewed/a t/mode; echo 12 >t/short";
+    shell.add_layer("base", "app", build, "t");
+    let script = "cd /t; rm -r gone renewed; mkdir renewed; touch renewed/b; chmod 400 mode
+        truncate -s 1 short; cp short copy; ln copy hard; ln -s copy soft; fallocate -l 3 long
+        mkdir d; echo 2 >d/$(printf '\\377'); mv d e; sync";
+    let show =
+        "cd /t; echo 3 >>hard; ls . renewed; cat short soft e/*; stat -c %a mode; wc -c <long";
+    let expected = ".: copy e hard long mode renewed short soft renewed: b 113 2 400 3";
+    for steps in [KILL, CUT] {
+        assert_eq!(shell.left_by("app", script, show, steps), expected);
+    }
+}
+
+#[test]
+fn a_power_cut_may_keep_a_part_of_a_containers_changes_and_the_plan_says_which() {
+    let shell = require!(with_base_image());
+    let script = "echo '>' [$(ls /tmp)]; rm -f /tmp/*; sync; touch /tmp/a /tmp/b";
+    let cuts = (1..=18).map(|number| format!("s{number} @{} crash n1 down=20\n", number * 50));
     let left = shell.printed(&file(&node("base", script)), &String::from_iter(cuts));
-    assert!(
-        left[1..].contains(&"[]".to_owned()) && left.contains(&"[a]".to_owned()),
-        "{left:?}"
-    );
+    for possible in ["[]", "[a]", "[a b]"] {
+        assert!(left[1..].contains(&possible.to_owned()), "{left:?}");
+    }
     let trace = shell.runs_to_its_end(&format!("{REPLAY} --trace"));
-    assert!(
-        trace.contains("lost unsynced changes outside its volumes: `/tmp/a`"),
-        "{trace}"
-    );
+    let lost = "lost unsynced changes outside its volumes: `/tmp/b`";
+    assert!(trace.contains(lost), "{trace}");
+
+    let first_kept = "s1 @300 crash n1 keep=1000.3 down=50";
+    let left = shell.printed(&file(&node("base", script)), first_kept);
+    assert_eq!(left, ["[]", "[a]"]);
 }
 
 #[test]
@@ -151,9 +247,9 @@ fn the_kernels_timers_write_the_files_of_a_container() {
     let script = "echo '>' $(cat /plain /replaced); touch /replaced; echo plain >/plain; echo replaced >/t; mv /t /replaced";
     shell.put("toy.toml", &file(&node("base", script)));
     for (settings, cut_s, expected) in [
-        ("write_back", 6, "> replaced\n"),
+        ("write_back", 7, "> replaced\n"),
         ("write_back", 28, "> replaced\n"),
-        ("write_back", 41, "> plain replaced\n"),
+        ("write_back", 42, "> plain replaced\n"),
         ("synced_start", 1, "> plain replaced\n"),
     ] {
         let plan = format!(

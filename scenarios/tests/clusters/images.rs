@@ -192,7 +192,7 @@ fn faults_hit_each_volume_and_the_summary_names_what_else_was_written() {
     );
     let script = "echo '>' $(find /a /b /c /opt /var -type f | sort) $(cat /b/inner/seed)
         touch /a/synced /c/first; mv /c/first /b/moved; sync
-        rm -r /opt/old; mkdir -p /opt/old /var/log/app; touch /opt/old/y /var/log/app/out; sync /opt/old; touch /a/lost /b/lost /c/lost";
+        rm -r /opt/old; mkdir -p /opt/old /var/log/app; touch /opt/old/y /var/log/app/out; sync /opt/old /var/log/app; touch /a/lost /b/lost /c/lost";
     let tables = file(&(node("app", script) + "data = '/c'"));
     let after_cut = "/a/synced /b/inner/seed /b/moved /opt/old/y /var/log/app/out seed";
     let cut = "s1 @300 crash n1 keep=none down=50";

@@ -1,56 +1,48 @@
-//! Follows the calls on a container's files outside its volumes, which the real kernel carries out.
+//! The calls on a container's files outside its volumes. The real kernel carries each out, and the disk
+//! of the writable layer then gets the same change. These calls take no time, and meet no fault.
 
-use std::fs;
-use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+use std::rc::Rc;
+use std::{io, mem};
 
+use afterimage_disk::disk::{Allocate, OpenFile};
+use afterimage_disk::fs::{File as _, FileExt as _, Fs, SyncMode};
+use afterimage_recorder::__private::Call;
 use libc::*;
 
 use super::files::Opened;
+use super::maps::shared_maps;
 use super::paths::Place;
-use super::{CallError, Handled};
+use super::{Handled, SUCCESS};
+use crate::data_dir::{DataFile, MappedFile, open_whatever_the_mode};
 use crate::interface::GuestError;
 use crate::kernel::{Kernel, State};
-use crate::sandbox::{WritableLayer, WriteAccess, WriteBack};
+use crate::sandbox::WritableLayers;
 
-/// What is looked at when the thread has stopped again. No other call has been made by then.
-pub enum AfterCall {
-    OpenedFile(PathBuf, WriteAccess),
-    /// Has the result of [`path_to_sync`].
-    SyncedWrite(Option<PathBuf>),
-    AssertionFiles,
-}
-
-/// `None` if only another hard link leads to the file. All files are synced then, because a sync that
-/// was missed would be a false alarm.
-fn path_to_sync(opened: &Opened) -> Handled<Option<PathBuf>> {
-    let path = fs::read_link(opened.path())?;
-    let has_lost_path = path.as_os_str().as_encoded_bytes().ends_with(b" (deleted)");
-    let has_other_link = has_lost_path && opened.real.metadata()?.nlink() > 0;
-    Ok((!has_other_link).then_some(path))
+/// The program's own description may be write-only.
+fn reader_of(opened: &Opened) -> io::Result<File> {
+    File::open(opened.path()).or_else(|_| open_whatever_the_mode(&opened.path()))
 }
 
 impl Kernel<'_> {
-    /// Does nothing on a machine without an image.
-    fn with_layer(
-        &mut self,
-        follow: impl FnOnce(&mut WritableLayer) -> Result<(), GuestError>,
-    ) -> Result<(), GuestError> {
-        match &self.system.sandbox.container {
-            Some(container) => follow(self.hardware.changes.layer_of(container)),
-            None => Ok(()),
-        }
+    fn layers(&mut self) -> &mut WritableLayers {
+        &mut self.hardware.changes.layers
     }
 
+    /// The file on the layer's disk, if the descriptor's `open` could have changed that file.
+    pub(super) fn layer_file(&mut self, descriptor: u64) -> Option<Rc<OpenFile>> {
+        let open = self.process().files.get(&(descriptor as c_int))?;
+        open.is_in_layer.then(|| open.file.clone())
+    }
+
+    /// The thread has stopped again, and no other call has been made since its own.
     pub(super) fn follow_real_call(&mut self) -> Result<(), GuestError> {
-        match self.system.after_call.take() {
-            Some(AfterCall::OpenedFile(path, access)) => {
-                self.with_layer(|layer| layer.follow(&path, access))
-            }
-            Some(AfterCall::SyncedWrite(path)) => self.sync_in_layer(path),
-            Some(AfterCall::AssertionFiles) => self.read_assertion_files(),
-            None => Ok(()),
+        if mem::take(&mut self.system.may_have_assertion_files) {
+            self.read_assertion_files()?;
         }
+        Ok(())
     }
 
     fn read_assertion_files(&mut self) -> Result<(), GuestError> {
@@ -65,70 +57,181 @@ impl Kernel<'_> {
 
     /// The call may remove a file with unread assertions, or add one.
     pub(super) fn follow_assertion_entry(&mut self) -> Handled<()> {
-        self.system.after_call = Some(AfterCall::AssertionFiles);
-        self.read_assertion_files().map_err(CallError::Fatal)
+        self.system.may_have_assertion_files = true;
+        Ok(self.read_assertion_files()?)
     }
 
-    pub(super) fn follow_open(&mut self, place: &Place, flags: c_int) {
-        let may_change = flags & O_ACCMODE != O_RDONLY || flags & O_TRUNC != 0;
-        if let Some(path) = place.in_container.clone().filter(|_| may_change) {
-            let has_content = place.status.is_some_and(|status| status.st_size > 0);
-            let access = WriteAccess {
-                truncates: flags & O_TRUNC != 0 && has_content,
-                replaces: false,
-            };
-            self.system.after_call = Some(AfterCall::OpenedFile(path, access));
+    pub(super) fn open_outside(&mut self, place: &Place, args: [u64; 6]) -> Handled {
+        let flags = args[2] as c_int;
+        let may_change = match place.kind() {
+            None => flags & O_CREAT != 0,
+            Some(S_IFREG) => flags & O_ACCMODE != O_RDONLY || flags & O_TRUNC != 0,
+            Some(_) => false,
+        };
+        let Some(path) = place.in_layer.as_deref().filter(|_| may_change) else {
+            return Ok(State::Continues);
+        };
+        let is_new = place.status.is_none();
+        if !is_new {
+            self.layers().prepare(path)?;
         }
+        let descriptor = self.real(SYS_openat, args)?;
+        if is_new {
+            self.layers().follow_creation(path)?;
+        }
+        let file = self.layers().open(path)?;
+        if flags & O_TRUNC != 0 && !is_new {
+            file.set_len(0)?;
+        }
+        let files = &mut self.process().files;
+        files.insert(descriptor as c_int, DataFile::in_layer(file));
+        Ok(State::Returns(descriptor))
     }
 
-    pub(super) fn follow_rename(&mut self, old: &Place, new: &Place) -> Handled<()> {
-        let (Some(path), Some(_)) = (&old.in_container, &new.in_container) else {
+    /// `mkdirat`, `mknodat`, `symlinkat` and `unlinkat`.
+    pub(super) fn change_name_outside(&mut self, call: Call, place: &Place) -> Handled {
+        let is_removal = call.number == SYS_unlinkat;
+        let can_succeed = is_removal == place.status.is_some();
+        let Some(path) = place.in_layer.as_deref().filter(|_| can_succeed) else {
+            return Ok(State::Continues);
+        };
+        if !is_removal {
+            self.real(call.number, call.args)?;
+            self.layers().follow_creation(path)?;
+            return SUCCESS;
+        }
+        self.layers().prepare(path)?;
+        self.real(call.number, call.args)?;
+        let layers = self.layers();
+        match place.kind() {
+            Some(S_IFDIR) => layers.process().remove_dir(&layers.on_disk(path))?,
+            _ => layers.process().unlink(&layers.on_disk(path))?,
+        }
+        SUCCESS
+    }
+
+    /// `renameat2` and `linkat`.
+    pub(super) fn give_name_outside(&mut self, call: Call, old: &Place, new: &Place) -> Handled {
+        let (Some(from), Some(to), Some(_)) = (&old.in_layer, &new.in_layer, old.status) else {
+            return Ok(State::Continues);
+        };
+        self.layers().prepare(from)?;
+        match new.status {
+            Some(_) => self.layers().prepare(to)?,
+            None => self.layers().prepare_parent(to)?,
+        }
+        self.real(call.number, call.args)?;
+        let layers = self.layers();
+        let (from, to) = (layers.on_disk(from), layers.on_disk(to));
+        match (call.number, call.args[4] as c_uint) {
+            (SYS_linkat, _) => layers.process().link(&from, &to)?,
+            (_, RENAME_EXCHANGE) => layers.process().exchange(&from, &to)?,
+            _ => layers.process().rename(&from, &to)?,
+        }
+        SUCCESS
+    }
+
+    pub(super) fn truncate_outside(&mut self, call: Call, path: &Path) -> Handled {
+        self.layers().prepare(path)?;
+        let file = self.layers().open(path)?;
+        self.set_len_outside(call, &file)
+    }
+
+    /// `truncate` and `ftruncate`.
+    pub(super) fn set_len_outside(&mut self, call: Call, file: &OpenFile) -> Handled {
+        self.real(call.number, call.args)?;
+        file.set_len(call.args[1])?;
+        SUCCESS
+    }
+
+    pub(super) fn allocate_outside(
+        &mut self,
+        call: Call,
+        file: &OpenFile,
+        how: Allocate,
+    ) -> Handled {
+        self.real(call.number, call.args)?;
+        file.allocate_as(how, call.args[2], call.args[3])?;
+        SUCCESS
+    }
+
+    /// A write or a copy to a descriptor. `offset` is `None` if the call moves the position, and `flags`
+    /// are those of `pwritev2`.
+    pub(super) fn write_outside(
+        &mut self,
+        call: Call,
+        descriptor: u64,
+        offset: Option<u64>,
+        flags: c_int,
+    ) -> Handled {
+        if self.layer_file(descriptor).is_none() {
+            return Ok(State::Continues);
+        }
+        let mut opened = self.opened(descriptor)?;
+        opened.apply_transfer_flags(flags);
+        let offset = offset.map_or_else(|| opened.position(), Ok)?;
+        let count = self.real(call.number, call.args)?;
+        self.follow_write(&opened, offset, count.cast_unsigned())?;
+        Ok(State::Returns(count))
+    }
+
+    /// The real file has got `count` bytes, at `offset` unless they were appended.
+    pub(super) fn follow_write(&mut self, opened: &Opened, offset: u64, count: u64) -> Handled<()> {
+        let Some(file) = opened.in_layer.as_ref().filter(|_| count > 0) else {
             return Ok(());
         };
-        let access = WriteAccess {
-            replaces: new.status.is_some(),
-            ..WriteAccess::default()
+        let offset = if opened.has(O_APPEND) {
+            opened.file_len()? - count
+        } else {
+            offset
         };
-        self.with_layer(|layer| layer.follow(path, access))
-            .map_err(CallError::Fatal)
-    }
-
-    /// Leaves a write or a copy to the real kernel. `flags` are those of `pwritev2`.
-    pub(super) fn write_outside(&mut self, descriptor: u64, flags: c_int) -> Handled {
-        if self.system.sandbox.container.is_some() {
-            let opened = self.opened(descriptor)?;
-            if opened.has(O_DSYNC) || flags & (RWF_DSYNC | RWF_SYNC) != 0 {
-                self.system.after_call = Some(AfterCall::SyncedWrite(path_to_sync(&opened)?));
-            }
+        let mut bytes = vec![0; count as usize];
+        reader_of(opened)?.read_exact_at(&mut bytes, offset)?;
+        file.write_all_at(&bytes, offset)?;
+        if let Some(mode) = opened.sync_mode() {
+            let written = offset..offset + count;
+            self.layers().sync(file, mode, Some(written))?;
         }
-        Ok(State::Continues)
+        Ok(())
     }
 
-    /// Syncs a file or a directory that is not on the simulated disk.
-    pub(super) fn sync_outside(&mut self, opened: &Opened) -> Handled<()> {
-        self.sync_in_layer(path_to_sync(opened)?)
-            .map_err(CallError::Fatal)
+    /// Only the root of a container is an overlay.
+    fn is_in_layer(&self, opened: &Opened) -> io::Result<bool> {
+        Ok(self.system.sandbox.container.is_some()
+            && rustix::fs::fstatfs(&opened.real)?.f_type == OVERLAYFS_SUPER_MAGIC)
     }
 
-    fn sync_in_layer(&mut self, path: Option<PathBuf>) -> Result<(), GuestError> {
-        self.with_layer(|layer| match path {
-            Some(path) => layer.sync(&path),
-            None => layer.write_back(WriteBack::All),
-        })
+    /// Syncs a file or a directory that is not in the data directory.
+    pub(super) fn sync_outside(&mut self, opened: &Opened, mode: SyncMode) -> Handled<()> {
+        if let Some(file) = &opened.in_layer {
+            self.layers().sync(file, mode, None)?;
+        } else if self.is_in_layer(opened)? {
+            let (path, status) = (fs::read_link(opened.path())?, opened.real.metadata()?);
+            self.layers().sync_found(&path, &status, mode)?;
+        }
+        Ok(())
     }
 
-    pub(super) fn sync_container(&mut self) -> Handled<()> {
-        self.with_layer(|layer| layer.write_back(WriteBack::All))
-            .map_err(CallError::Fatal)
+    /// `syncfs` of anything but the data directory.
+    pub(super) fn sync_filesystem_outside(&mut self, opened: &Opened) -> Handled {
+        if self.is_in_layer(opened)? {
+            self.layers().sync_all()?;
+        }
+        SUCCESS
     }
 
-    /// Syncs the file of a shared map. For a file that was copied from the image, `/proc` may have the
-    /// image's inode, and then all files are synced.
-    pub(super) fn sync_mapped_outside(&mut self, inode: Option<u64>) -> Handled<()> {
-        let sync = |layer: &mut WritableLayer| {
-            let known = inode.filter(|inode| layer.has_inode(*inode));
-            layer.write_back(known.map_or(WriteBack::All, WriteBack::Inode))
+    /// A shared `mmap` of a file that is not in the data directory.
+    pub(super) fn map_outside(&mut self, call: Call) -> Handled {
+        let descriptor = call.args[4];
+        let Some(file) = self.layer_file(descriptor) else {
+            return Ok(State::Continues);
         };
-        self.with_layer(sync).map_err(CallError::Fatal)
+        let real = reader_of(&self.opened(descriptor)?)?;
+        let address = self.real(call.number, call.args)?;
+        if let Some(map) = shared_maps(self.tracee(), address.cast_unsigned(), 1)?.pop() {
+            let mapped = MappedFile::new(file, real);
+            self.layers().add_map(map.file, mapped)?;
+        }
+        Ok(State::Returns(address))
     }
 }

@@ -68,7 +68,7 @@ impl Kernel<'_> {
             return self.send_to_object(&source, to, len);
         }
         let Some(file) = target.file.clone() else {
-            return self.write_outside(to, /* flags */ 0);
+            return self.write_outside(call, to, /* offset */ None, /* flags */ 0);
         };
         require(target.is_writable(), Errno::BADF)?;
         require(!target.has(O_APPEND), Errno::INVAL)?;
@@ -112,7 +112,8 @@ impl Kernel<'_> {
         // Some versions of Linux copy between filesystems, and the host's version must not show.
         require(of_source.dev() == of_target.dev(), Errno::XDEV)?;
         let Some(file) = target.file.clone() else {
-            return self.write_outside(to, /* flags */ 0);
+            let offset = CopyEnd::new(target, to_offset_at, self.memory())?.offset;
+            return self.write_outside(call, to, Some(offset), /* flags */ 0);
         };
         let source = CopyEnd::new(source, from_offset_at, self.memory())?;
         let target = CopyEnd::new(target, to_offset_at, self.memory())?;

@@ -27,11 +27,29 @@ pub(super) struct Opened {
     pub flags: c_int,
     /// The file on the simulated disk, if it is a regular file of the data directory.
     pub file: Option<Rc<OpenFile>>,
+    /// The file on the disk of a container's layer, if its `open` could have changed it.
+    pub in_layer: Option<Rc<OpenFile>>,
 }
 
 impl Opened {
     pub fn has(&self, flag: c_int) -> bool {
         self.flags & flag == flag
+    }
+
+    /// Takes in the flags of `pwritev2`, which count for one transfer.
+    pub fn apply_transfer_flags(&mut self, flags: c_int) {
+        for (flag, as_opened) in [
+            (RWF_DSYNC, O_DSYNC),
+            (RWF_SYNC, O_SYNC),
+            (RWF_APPEND, O_APPEND),
+        ] {
+            self.flags |= if flags & flag == 0 { 0 } else { as_opened };
+        }
+        self.flags &= if flags & RWF_NOAPPEND == 0 {
+            !0
+        } else {
+            !O_APPEND
+        };
     }
 
     pub fn is_readable(&self) -> bool {
@@ -61,7 +79,8 @@ impl Opened {
 
 impl Kernel<'_> {
     pub(super) fn data_file(&mut self, descriptor: u64) -> Option<Rc<DataFile>> {
-        self.process().files.get(&(descriptor as c_int)).cloned()
+        let open = self.process().files.get(&(descriptor as c_int));
+        open.filter(|open| !open.is_in_layer).cloned()
     }
 
     pub(super) fn is_direct(&mut self, descriptor: u64) -> bool {
@@ -92,7 +111,13 @@ impl Kernel<'_> {
             flags |= if data.is_direct.get() { O_DIRECT } else { 0 };
         }
         let file = data.map(|data| data.file.clone());
-        Ok(Opened { real, flags, file })
+        let in_layer = self.layer_file(descriptor);
+        Ok(Opened {
+            real,
+            flags,
+            file,
+            in_layer,
+        })
     }
 
     /// The type of a descriptor's file, such as `S_IFREG`.

@@ -1,6 +1,5 @@
 //! Shared memory maps of the files in the data directory.
 
-use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
 use std::{fs, io};
 
@@ -17,7 +16,7 @@ use crate::data_dir::{
 use crate::kernel::{Kernel, State, System};
 use crate::tracee::Tracee;
 
-fn shared_maps(thread: Tracee, address: u64, len: u64) -> io::Result<Vec<Map>> {
+pub(super) fn shared_maps(thread: Tracee, address: u64, len: u64) -> io::Result<Vec<Map>> {
     let maps = thread.caller().shared_maps(address, len);
     maps.ok_or_else(|| io::Error::other("the memory maps can't be read"))
 }
@@ -35,8 +34,11 @@ impl Kernel<'_> {
         let is_writable = access as c_int & PROT_WRITE != 0;
         let is_anonymous = flags as c_int & MAP_ANONYMOUS != 0;
         self.process().has_shared_maps |= is_writable || is_anonymous;
-        let Some(data) = self.data_file(descriptor).filter(|_| !is_anonymous) else {
+        if is_anonymous {
             return Ok(State::Continues);
+        }
+        let Some(data) = self.data_file(descriptor) else {
+            return self.map_outside(Call { number, args });
         };
         // A map through a read-only descriptor can't become writable, and `msync` ignores it.
         let opened = self.opened(descriptor)?;
@@ -47,12 +49,7 @@ impl Kernel<'_> {
         self.release_deleted_maps()?;
         let real = open_whatever_the_mode(&opened.path())?;
         let entry = self.system.data.mapped.entry(real.metadata()?.ino());
-        let mapped = entry.or_insert_with(|| MappedFile {
-            file: data.file.clone(),
-            real,
-            was_writable: false,
-            dirty_pages: BTreeSet::new(),
-        });
+        let mapped = entry.or_insert_with(|| MappedFile::new(data.file.clone(), real));
         mapped.file = data.file.clone();
         mapped.was_writable |= is_writable;
         self.watch_unsaved_pages(Some(self.tracee()))?;
@@ -102,12 +99,9 @@ impl Kernel<'_> {
             let (file, real) = (mapped.file.clone(), own_path(&mapped.real));
             self.sync_in_call(&file, &real, SyncMode::Data, Some(map.bytes()))?;
         }
-        let device = self.device_in_maps();
         for map in shared_maps(self.tracee(), address, len)? {
-            if !map.file.starts_with(&device) {
-                let inode = map.file.rsplit(' ').next();
-                self.sync_mapped_outside(inode.and_then(|inode| inode.parse().ok()))?;
-            }
+            let layers = &mut self.hardware.changes.layers;
+            layers.sync_map(&map.file, map.bytes())?;
         }
         // As in Linux, a gap in the range is reported after the maps around it are synced.
         self.real(number, check).and(SUCCESS)
@@ -192,7 +186,7 @@ impl Kernel<'_> {
                 .values()
                 .flat_map(|process| process.files.values());
             if mapped.real.metadata()?.nlink() == 0
-                && !open.any(|data| data.file.id() == mapped.file.id())
+                && !open.any(|data| !data.is_in_layer && data.file.id() == mapped.file.id())
             {
                 unused.push(*inode);
             }

@@ -68,7 +68,7 @@ impl Kernel<'_> {
             _ => self.locate_entry(a, b)?,
         };
         let Some(path) = place.changeable() else {
-            return Ok(State::Continues);
+            return self.change_name_outside(call, &place);
         };
         match call.number {
             SYS_mkdirat => self.change_name(call, path, |disk| disk.create_dir(path)),
@@ -104,8 +104,7 @@ impl Kernel<'_> {
         );
         // The real kernel refuses to cross the border of the data directory.
         let (Some(from), Some(to)) = (old.changeable(), new.changeable()) else {
-            self.follow_rename(&old, &new)?;
-            return Ok(State::Continues);
+            return self.give_name_outside(call, &old, &new);
         };
         let is_exchange = flags == RENAME_EXCHANGE;
         let [is_old_dir, is_new_dir] = [&old, &new].map(|place| place.kind() == Some(S_IFDIR));
@@ -145,7 +144,7 @@ impl Kernel<'_> {
         let new = self.locate_entry(to_dir, to_at)?;
         require(new.status.is_none(), Errno::EXIST)?;
         let Some(to) = new.changeable().filter(|_| !new.needs_dir) else {
-            return Ok(State::Continues);
+            return self.give_name_outside(call, &old, &new);
         };
         match (&old.nameless, &old.on_disk) {
             (

@@ -108,10 +108,7 @@ impl Kernel<'_> {
             (None, Some(path)) if has(O_CREAT) && place.may_change_dir && !place.needs_dir => {
                 self.create(path, args)?
             }
-            _ => {
-                self.follow_open(&place, flags);
-                return Ok(State::Continues);
-            }
+            _ => return self.open_outside(&place, args),
         };
         self.process()
             .files

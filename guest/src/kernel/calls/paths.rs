@@ -45,8 +45,8 @@ pub(super) struct Place {
     pub object: Option<ObjectId>,
     /// For a path like `/proc/self/fd/3`, if that is a file of the data directory without a name.
     pub nameless: Option<Opened>,
-    /// Its path without links, if it is in a container and not on the disk.
-    pub in_container: Option<PathBuf>,
+    /// Its path without links, if it is in a container's writable layer.
+    pub in_layer: Option<PathBuf>,
     /// The path leads to or through an entry for assertions.
     pub is_for_assertions: bool,
 }
@@ -175,7 +175,6 @@ impl Kernel<'_> {
                 .map_err(|_| Errno::BADF)?
                 .join(path);
         }
-        let is_container = self.system.sandbox.container.is_some();
         let mut has_met_assertions = false;
         for _ in 0..LINKS_MAX {
             let (parent, name) = split(&path);
@@ -217,8 +216,8 @@ impl Kernel<'_> {
                 place.on_disk = Some(self.on_disk(&whole)?);
                 place.volume = self.system.sandbox.volume_of(&whole);
                 place.may_change_dir = !of_dir.st_mode & (S_IWUSR | S_IXUSR) == 0;
-            } else if is_container {
-                place.in_container = Some(whole);
+            } else if name != "." && self.system.sandbox.is_layer_device(of_dir.st_dev) {
+                place.in_layer = Some(whole);
             }
             return Ok(place);
         }

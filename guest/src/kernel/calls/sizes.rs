@@ -17,6 +17,9 @@ impl Kernel<'_> {
         let [name_at, len, ..] = call.args;
         require(len.cast_signed() >= 0, Errno::INVAL)?;
         let place = self.locate(AT_FDCWD as u64, name_at, true)?;
+        if let (Some(S_IFREG), Some(path)) = (place.kind(), &place.in_layer) {
+            return self.truncate_outside(call, path);
+        }
         let (Some(S_IFREG), Some(path)) = (place.kind(), &place.on_disk) else {
             return Ok(State::Continues);
         };
@@ -29,6 +32,9 @@ impl Kernel<'_> {
         let [descriptor, len, ..] = call.args;
         if (self.object(descriptor)).is_some_and(|it| self.hardware.objects.acts_as_file(it)) {
             return SUCCESS;
+        }
+        if let Some(file) = self.layer_file(descriptor) {
+            return self.set_len_outside(call, &file);
         }
         let Some(data) = self.data_file(descriptor) else {
             return Ok(State::Continues);
@@ -51,7 +57,7 @@ impl Kernel<'_> {
 
     pub(super) fn allocate(&mut self, call: Call) -> Handled {
         let [descriptor, mode, offset, len, ..] = call.args;
-        let Some(data) = self.data_file(descriptor) else {
+        let Some(data) = self.process().files.get(&(descriptor as c_int)).cloned() else {
             return Ok(State::Continues);
         };
         require(
@@ -68,6 +74,9 @@ impl Kernel<'_> {
             FALLOC_FL_INSERT_RANGE if !keep_len => (Allocate::Insert, offset..u64::MAX),
             _ => return self.refuse(&format!("fallocate in mode {mode:#x}"), Errno::OPNOTSUPP),
         };
+        if data.is_in_layer {
+            return self.allocate_outside(call, &data.file, how);
+        }
         let (file, opened) = (&data.file, self.opened(descriptor)?);
         require(opened.is_writable(), Errno::BADF)?;
         require(end.cast_signed() >= 0, Errno::FBIG)?;

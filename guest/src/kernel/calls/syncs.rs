@@ -60,18 +60,18 @@ impl Kernel<'_> {
         let opened = self.opened(descriptor)?;
         let metadata = opened.real.metadata()?;
         let is_on_disk = metadata.dev() == self.system.data.device && metadata.nlink() > 0;
+        let mode = if call.number == SYS_fsync {
+            SyncMode::All
+        } else {
+            SyncMode::Data
+        };
         if opened.file.is_none() && !is_on_disk {
-            return self.sync_outside(&opened).and(SUCCESS);
+            return self.sync_outside(&opened, mode).and(SUCCESS);
         }
         if !self.is_sync_due()? {
             return Ok(State::Called);
         }
         if let Some(file) = &opened.file {
-            let mode = if call.number == SYS_fsync {
-                SyncMode::All
-            } else {
-                SyncMode::Data
-            };
             self.sync_in_call(file, &opened.path(), mode, None)?;
         } else {
             let dir = self.on_disk(&fs::read_link(opened.path())?)?;
@@ -83,15 +83,16 @@ impl Kernel<'_> {
     /// `sync` and `syncfs`.
     pub(super) fn sync_filesystem(&mut self, call: Call) -> Handled {
         if call.number == SYS_syncfs
-            && self.opened(call.args[0])?.real.metadata()?.dev() != self.system.data.device
+            && let opened = self.opened(call.args[0])?
+            && opened.real.metadata()?.dev() != self.system.data.device
         {
-            return self.sync_container().and(SUCCESS);
+            return self.sync_filesystem_outside(&opened);
         }
         if !self.is_sync_due()? {
             return Ok(State::Called);
         }
         if call.number == SYS_sync {
-            self.sync_container()?;
+            self.hardware.changes.layers.sync_all()?;
         }
         let data = &mut self.system.data;
         let synced = data.write_back(None).and_then(|()| data.process.sync_all());

@@ -90,7 +90,8 @@ impl Kernel<'_> {
         }
         let Some(data) = self.data_file(call.args[0]) else {
             let flags = (call.number == SYS_pwritev2).then_some(call.args[5] as c_int);
-            return self.write_outside(call.args[0], flags.unwrap_or(0));
+            let offset = (!moves_position(call)).then_some(call.args[3]);
+            return self.write_outside(call, call.args[0], offset, flags.unwrap_or(0));
         };
         let mut transfer = self.decode_transfer(call, Opened::is_writable)?;
         if transfer.len() == 0 {
@@ -150,13 +151,7 @@ impl Kernel<'_> {
         if unknown != 0 {
             return self.refuse(&format!("the RWF_ flags {unknown:#x}"), Errno::OPNOTSUPP);
         }
-        for (flag, as_opened) in [
-            (RWF_DSYNC, O_DSYNC),
-            (RWF_SYNC, O_SYNC),
-            (RWF_APPEND, O_APPEND),
-        ] {
-            opened.flags |= if flags & flag == 0 { 0 } else { as_opened };
-        }
+        opened.apply_transfer_flags(flags);
         let must_not_wait = flags & RWF_NOWAIT != 0;
         let transfer = Transfer {
             opened,

@@ -8,6 +8,7 @@ use afterimage_engine::NodeId;
 
 use super::World;
 use super::net::{Filter, Link};
+use crate::disk::{Fates, Keep};
 use crate::model::plan::Naming;
 use crate::model::step_note::StepNote;
 use crate::model::trace::TraceEvent;
@@ -46,6 +47,10 @@ pub trait Members: Sized {
 
     /// Copies the disks, some time before a `roll_back` step.
     fn back_up(&mut self, _step_id: u32) {}
+    /// Cuts the power of the member's further disks. Returns the effects that those have kept.
+    fn cut_power_of_other_disks(&mut self, _node: NodeId, _fates: &Fates) -> Keep {
+        Keep::default()
+    }
     /// A power cut has kept and lost these changes.
     fn note_fates(&mut self, _node: NodeId, _fates: &[FateRow]) {}
     /// A step has delayed a message that was already on its way.

@@ -89,6 +89,7 @@ pub fn lose_power(members: &mut impl Members, node: NodeId, mut fates: Fates) ->
     let was_running = !members.world_mut().machine(node).is_down();
     members.stop(node, Stop::PowerCut);
     let (report, rows) = power_cut_with_rows(&members.world_mut().machine(node).disk, &fates);
+    let kept_elsewhere = members.cut_power_of_other_disks(node, &fates);
     members.note_fates(node, &rows);
     let world = members.world_mut();
     world.recorder.keep_fates(rows);
@@ -97,7 +98,7 @@ pub fn lose_power(members: &mut impl Members, node: NodeId, mut fates: Fates) ->
     if world.traits.is_foreign && was_running && report.lost + report.kept == 0 {
         world.recorder.fault("power-cut");
     }
-    let kept = report.keep.clone();
+    let kept = report.keep.units().chain(kept_elsewhere.units()).collect();
     members.record(Some(node), TraceEvent::PowerCut(report));
     kept
 }

@@ -222,7 +222,7 @@ impl Kernel<'_> {
                     }
                     synced?;
                 } else {
-                    self.sync_outside(&opened)?;
+                    self.sync_outside(&opened, mode)?;
                 }
                 Ok(Step::Complete(count.cast_signed()))
             }
@@ -234,9 +234,7 @@ impl Kernel<'_> {
         let Some(file) = &opened.file else {
             // The file is in the machine's own memory, like those of `/tmp`.
             let count = rustix::io::pwrite(&opened.real, bytes, offset)?;
-            if opened.sync_mode().is_some() {
-                self.sync_outside(&opened)?;
-            }
+            self.follow_write(&opened, offset, count as u64)?;
             return Ok(Step::Complete(count as i64));
         };
         let earlier_stores = self.write_back_small_maps();
