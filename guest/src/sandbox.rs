@@ -6,6 +6,7 @@ mod changes;
 mod child;
 mod proc_dir;
 mod root;
+mod segments;
 mod system_files;
 mod tree;
 mod writable_layer;
@@ -23,13 +24,14 @@ use afterimage_recorder::__private::{RECORDING, seize};
 use rustix::fs::{Mode, OFlags, ResolveFlags, Stat, openat2};
 use rustix::io::Errno;
 
-use crate::interface::{Container, GuestError, Layer, Program, Setup};
+use crate::interface::{Container, GuestError, Program, Setup};
 use crate::tracee::{Stop, Tracee};
 use crate::tracer_thread::TracerThread;
 pub use assertion_files::{AssertionFiles, is_for_assertions};
 pub use changes::Changes;
 use child::Step;
 pub use proc_dir::numbers_in;
+pub use segments::Segments;
 pub use system_files::CGROUP_DIR;
 pub use writable_layer::WritableLayers;
 
@@ -69,12 +71,18 @@ impl Sandbox {
     pub fn new(
         setup: &Setup,
         program: &Program,
-        changes: &Layer,
+        changes: &mut Changes,
         process_id: u64,
         filter: &[libc::sock_filter],
     ) -> Result<Sandbox, GuestError> {
         let thread = TracerThread::current()?;
-        let (mut steps, data_dir) = root::steps(setup, program, changes)?;
+        let files = changes.for_start(program.container.as_deref())?;
+        let (mut steps, data_dir) = root::steps(setup, program, &files)?;
+        let segments = (changes.segments.as_ref()).filter(|_| program.container.is_none());
+        if segments.is_some() {
+            // Their user namespace has its IDs already.
+            steps.retain(|step| !matches!(step, Step::MapIds(..)));
+        }
         // This step needs the host's `/proc`, so it comes before the root changes.
         steps.insert(
             1,
@@ -98,10 +106,11 @@ impl Sandbox {
             steps.extend([Step::Confine(filter.to_vec()), Step::execute(program)?]);
         }
         let (mut socket, theirs) = UnixStream::pair()?;
-        let process = child::start(&steps, theirs).map_err(|cause| GuestError::Namespaces {
-            step: "create them".to_owned(),
-            cause,
-        })?;
+        let process =
+            child::start(&steps, theirs, segments).map_err(|cause| GuestError::Namespaces {
+                step: "create them".to_owned(),
+                cause,
+            })?;
         let init = Init(Tracee(process.as_raw_pid()));
         let is_ready = child::read_report(&mut socket)?;
         is_ready.map_err(|(index, cause)| steps[index].error(cause))?;

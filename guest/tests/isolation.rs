@@ -9,7 +9,7 @@ use std::process::Command;
 use afterimage_guest::__private::Setup;
 use afterimage_prerequisites::require;
 
-use crate::support::{Node, machines, program, setup, shell};
+use crate::support::{Node, compiled, machines, program, setup, shell};
 
 #[test]
 fn files_of_the_host_can_be_read_and_not_changed() {
@@ -57,6 +57,20 @@ fn each_boot_has_an_empty_tmp_and_the_names_of_the_network() {
     for _ in 0..2 {
         assert_eq!(node.output(&script), ["n2", "10.0.0.3 n3", "2"]);
         node.machine.cut_power(node.now_us).unwrap();
+    }
+}
+
+#[test]
+fn only_a_power_cut_removes_a_segment_of_shared_memory() {
+    let count = program(&require!(compiled("segments")), &[]);
+    let (mut node, mut other) = (Node::new(1, 1), Node::new(2, 1));
+    for expected in ["0", "1", "2"] {
+        assert_eq!(node.output(&count), [expected]);
+    }
+    assert_eq!(other.output(&count), ["0"]);
+    node.machine.cut_power(node.now_us).unwrap();
+    for expected in ["0", "1"] {
+        assert_eq!(node.output(&count), [expected]);
     }
 }
 

@@ -17,6 +17,7 @@ mod names;
 mod open;
 mod paths;
 mod processes;
+mod segments;
 mod signals;
 mod sizes;
 mod syncs;
@@ -89,7 +90,8 @@ const TABLE: &[(&[c_long], Treatment)] = &[
     (&[SYS_mmap], by!(map_shared if argument 3 has MAP_SHARED)),
     (&[SYS_mprotect], by!(make_writable if argument 2 has PROT_WRITE)),
     (&[SYS_msync], by!(sync_memory)),
-    (&[SYS_shmget, SYS_shmat], by!(attach_segment)),
+    (&[SYS_shmget], by!(get_segment)),
+    (&[SYS_shmat], by!(attach_segment)),
     (&[SYS_shmctl], by!(control_segment)),
     (&[SYS_mlock, SYS_mlock2, SYS_munlock, SYS_mlockall, SYS_munlockall], Returns(0)),
     (&[SYS_membarrier, SYS_pkey_alloc, SYS_get_mempolicy, SYS_set_mempolicy, SYS_mbind], Absent(Errno::NOSYS)),

@@ -44,8 +44,7 @@ impl System {
     ) -> Result<System, GuestError> {
         let id = hardware.boot.draw_program_id(&mut hardware.rng);
         let filter = calls::filter(program.container.is_some());
-        let changes = hardware.changes.for_start(program.container.as_deref())?;
-        let sandbox = Sandbox::new(&hardware.setup, program, &changes, id, &filter)?;
+        let sandbox = Sandbox::new(&hardware.setup, program, &mut hardware.changes, id, &filter)?;
         if let Some(sites) = &mut hardware.sites {
             sites.look_in(program.container.as_deref());
         }

@@ -5,6 +5,8 @@
 //! | `/tmp` and `/dev/shm` of a machine without an image | kept | empty |
 //! | a container's, with its `/tmp` | kept | what the layer's own disk keeps |
 //! | a container's `/dev/shm` | empty, because Docker mounts a new one at each start | empty |
+//! | System V shared memory without an image | kept | gone |
+//! | a container's | gone, because Docker makes a new IPC namespace at each start | gone |
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -13,10 +15,10 @@ use std::path::{Path, PathBuf};
 
 use afterimage_disk::disk::Profile;
 
-use super::Sandbox;
 use super::child::HELD;
 use super::tree::read_tree;
 use super::writable_layer::WritableLayers;
+use super::{Sandbox, Segments};
 use crate::data_dir::own_path;
 use crate::interface::{Container, GuestError, Layer, LayerEntry};
 
@@ -24,6 +26,8 @@ const TEMPORARY_DIRS: [&str; 2] = ["/tmp", "/dev/shm"];
 
 pub struct Changes {
     pub layers: WritableLayers,
+    /// Present once a program without an image has asked for a segment.
+    pub segments: Option<Segments>,
     /// The temporary directories of the latest start. A descriptor keeps its filesystem in memory, so the
     /// files are read only if another start needs them.
     temporary: Vec<(&'static Path, OwnedFd)>,
@@ -35,6 +39,7 @@ impl Changes {
     pub fn new(seed: u64, profile: Profile) -> Self {
         Changes {
             layers: WritableLayers::new(seed, profile),
+            segments: None,
             temporary: Vec::new(),
             dirs: BTreeSet::new(),
         }
@@ -89,5 +94,6 @@ impl Changes {
     /// Drops what is only in the machine's memory. No program may run.
     pub fn clear_memory(&mut self) {
         self.temporary.clear();
+        self.segments = None;
     }
 }

@@ -14,7 +14,9 @@ use afterimage_recorder::__private::{checked, install_filter};
 use rustix::fs::{CWD, FileType, Mode, OFlags, XattrFlags};
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, setrlimit};
 
+use super::Segments;
 use crate::interface::{GuestError, LayerEntry, Program};
+use crate::tracee::Tracee;
 
 const SOCKET: RawFd = 3;
 /// The descriptor that the first [`Step::Hold`] leaves in process 1. The next one leaves the next.
@@ -102,26 +104,52 @@ pub fn text(path: impl AsRef<OsStr>) -> io::Result<CString> {
     Ok(CString::new(path.as_ref().as_bytes())?)
 }
 
+/// Forks into new namespaces, apart from those of `segments`. Returns `None` in the new process.
+///
+/// # Safety
+///
+/// The new process may only make system calls, and must not return to the simulator.
+unsafe fn fork_into_namespaces(segments: Option<&Segments>) -> io::Result<Option<Pid>> {
+    const ALWAYS_NEW: i32 =
+        libc::CLONE_NEWPID | libc::CLONE_NEWNS | libc::CLONE_NEWNET | libc::CLONE_NEWUTS;
+    let fork = |flags: i32| {
+        // SAFETY: the child has its own memory and descriptors, and the caller answers for what it does.
+        let id =
+            unsafe { libc::syscall(libc::SYS_clone, flags as u64, 0_u64, 0_u64, 0_u64, 0_u64) };
+        checked(id).map(|id| Pid::from_raw(id as i32))
+    };
+    let Some(segments) = segments else {
+        return fork(ALWAYS_NEW | libc::CLONE_NEWUSER | libc::CLONE_NEWIPC);
+    };
+    // A process with threads can't enter a user namespace, so a helper does, and gives us a child.
+    let (mut reader, mut writer) = io::pipe()?;
+    let Some(helper) = fork(0)? else {
+        let entered = segments.enter().map_err(io::Error::from);
+        let id_or_error = match entered.and_then(|()| fork(ALWAYS_NEW | libc::CLONE_PARENT)) {
+            Ok(None) => return Ok(None),
+            Ok(Some(process)) => process.as_raw_pid(),
+            Err(error) => -error.raw_os_error().unwrap_or(libc::EIO),
+        };
+        let has_failed = writer.write_all(&id_or_error.to_ne_bytes()).is_err();
+        // SAFETY: this runs none of the simulator's code.
+        unsafe { libc::_exit(has_failed.into()) }
+    };
+    drop(writer);
+    Tracee(helper.as_raw_pid()).wait()?;
+    let mut answer = [0; size_of::<i32>()];
+    reader.read_exact(&mut answer)?;
+    match i32::from_ne_bytes(answer) {
+        error @ ..0 => Err(io::Error::from_raw_os_error(-error)),
+        process => Ok(Pid::from_raw(process)),
+    }
+}
+
 /// Starts process 1 of new namespaces. It reports on `socket` when it is at [`Step::AwaitTracer`], or when a
 /// step fails.
-pub fn start(steps: &[Step], socket: UnixStream) -> io::Result<Pid> {
-    let flags = libc::CLONE_NEWUSER
-        | libc::CLONE_NEWPID
-        | libc::CLONE_NEWNS
-        | libc::CLONE_NEWNET
-        | libc::CLONE_NEWIPC
-        | libc::CLONE_NEWUTS;
+pub fn start(steps: &[Step], socket: UnixStream, segments: Option<&Segments>) -> io::Result<Pid> {
     // SAFETY: the child has its own memory and descriptors, makes only system calls, and never returns.
     unsafe {
-        let process = checked(libc::syscall(
-            libc::SYS_clone,
-            flags as u64,
-            0_u64,
-            0_u64,
-            0_u64,
-            0_u64,
-        ))?;
-        if let Some(process) = Pid::from_raw(process as i32) {
+        if let Some(process) = fork_into_namespaces(segments)? {
             return Ok(process);
         }
         libc::dup2(socket.as_raw_fd(), SOCKET);

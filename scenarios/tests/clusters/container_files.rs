@@ -95,6 +95,26 @@ fn a_kill_keeps_the_files_of_a_container_but_not_its_shm() {
 }
 
 #[test]
+fn a_segment_of_shared_memory_outlasts_a_kill_except_in_a_container() {
+    let shell = require!(with_base_image());
+    shell.put(
+        "lock.c",
+        "#include <sys/shm.h>\nint main() { return shmget(7, 1, IPC_CREAT | IPC_EXCL | 0600) < 0; }",
+    );
+    shell.add_layer(
+        "base",
+        "app",
+        "cc -static -o lock ../lock.c; cp lock ..",
+        "lock",
+    );
+    let locking = "'./lock && exec ./toy server'";
+    let file = cluster_file("register", 1, "").replace(r#"["./toy", "server"]"#, locking);
+    shell.replays(&file, KILL, 1, &["does not start again"]);
+    shell.replays(&file, CUT, 0, &[]);
+    assert_eq!(shell.left_by("app", "/lock", "/lock; echo $?", KILL), "0");
+}
+
+#[test]
 fn a_power_cut_loses_what_a_container_has_not_synced_outside_its_volumes() {
     let shell = require!(with_base_image());
     shell.put("sync.c", SYNC_C);

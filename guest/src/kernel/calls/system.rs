@@ -52,25 +52,4 @@ impl Kernel<'_> {
     pub(super) fn scheduling_priority(&mut self, call: Call) -> Handled {
         self.answer(call.args[1], 0_u32)
     }
-
-    /// `shmget` and `shmat`.
-    pub(super) fn attach_segment(&mut self, Call { number, args }: Call) -> Handled {
-        if number == SYS_shmget && args[2] as c_int & SHM_HUGETLB != 0 {
-            return Err(Errno::NOMEM.into());
-        }
-        self.process().has_shared_maps = true;
-        Ok(State::Continues)
-    }
-
-    pub(super) fn control_segment(&mut self, Call { number, args }: Call) -> Handled {
-        match args[1] as c_int {
-            IPC_RMID => Ok(State::Continues),
-            IPC_STAT => {
-                self.real(number, args)?;
-                let real_times_at = args[2] + std::mem::offset_of!(shmid_ds, shm_atime) as u64;
-                self.answer(real_times_at, [0_u64; 3])
-            }
-            _ => self.refuse("shmctl", Errno::NOSYS),
-        }
-    }
 }
