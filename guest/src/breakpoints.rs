@@ -69,7 +69,7 @@ impl Breakpoints {
         set_byte(thread, at, self.0[&at])?;
         let stop = loop {
             // The tracer's search for a spin may have left an interruption pending.
-            match thread.step()? {
+            match thread.step(0)? {
                 Stop::Interrupted if thread.registers()?.rip == at => {}
                 stop => break stop,
             }

@@ -152,7 +152,7 @@ fn find_spin(tracee: Tracee) -> io::Result<Option<Stop>> {
         if first == second {
             lowest = first.iter().min().copied();
         }
-        match tracee.step()? {
+        match tracee.step(0)? {
             Stop::Signal(libc::SIGTRAP) => {}
             Stop::Interrupted => break,
             stop => return Ok(Some(stop)),

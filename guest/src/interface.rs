@@ -145,6 +145,9 @@ pub enum Event {
     JobEnded(u64, ExitStatus),
     /// Another process, with this name, has died of a signal that stands for a crash.
     Crashed(String, ExitStatus),
+    /// The process with this name has caught the signal of a bad access, division or instruction, and has
+    /// ended before the handler returned.
+    CaughtCrash(String, i32),
     /// The beginning of a `writev` to descriptor 2, wherever that leads. glibc reports corrupt memory so.
     Diagnostic(String),
     /// The named call or feature is not simulated, and the program got an error. A machine reports

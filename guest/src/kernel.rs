@@ -3,6 +3,7 @@
 
 mod calls;
 mod cores;
+mod faults;
 mod lifecycle;
 mod preemption;
 mod proc_files;
@@ -25,6 +26,7 @@ use crate::tracee::{Registers, Tracee};
 use crate::vdso::SharedClock;
 use calls::{Aio, FutexKey, SyncedWrite};
 pub use cores::Cores;
+use faults::CaughtFault;
 use preemption::Preemption;
 use stalls::Stall;
 use turns::Turn;
@@ -114,6 +116,7 @@ struct Thread {
     spins_since_ns: Option<u64>,
     /// The signal at whose delivery it has stopped, or 0.
     undelivered: i32,
+    fault: Option<CaughtFault>,
 }
 
 #[derive(Clone, Default)]

@@ -87,9 +87,10 @@ impl Tracee {
         unsafe { self.request(libc::PTRACE_INTERRUPT, 0, 0) }
     }
 
-    pub fn step(self) -> io::Result<Stop> {
+    /// `signal` is the one to deliver, or 0.
+    pub fn step(self, signal: c_int) -> io::Result<Stop> {
         // SAFETY: this request takes no pointers.
-        unsafe { self.request(libc::PTRACE_SINGLESTEP, 0, 0)? };
+        unsafe { self.request(libc::PTRACE_SINGLESTEP, 0, signal as u64)? };
         self.wait()
     }
 

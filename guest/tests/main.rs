@@ -5,6 +5,7 @@
 mod aio;
 mod clocks;
 mod descriptors;
+mod faults;
 mod file_calls;
 mod files;
 mod isolation;

@@ -174,6 +174,7 @@ impl Node {
                 Event::Exited(status) => self.exit = Some(status),
                 Event::JobEnded(number, status) => self.stdout.push(format!("{number}: {status}")),
                 Event::Crashed(name, status) => self.stderr.push(format!("{name}: {status}")),
+                Event::CaughtCrash(_, signal) => self.stderr.push(format!("caught {signal}")),
                 Event::Refused(name) => self.refused.push(name),
                 Event::Diagnostic(_) => {}
             }

@@ -99,6 +99,11 @@ impl Circumstances {
     }
 }
 
+pub(crate) fn name_of_mistake(signal: i32) -> &'static str {
+    let found = MISTAKES.iter().find(|(number, _)| *number == signal);
+    found.map_or("a signal", |(_, name)| name)
+}
+
 /// The signal, if a runtime has caught it and prints this line on its way out.
 pub(crate) fn reported_crash(line: &str) -> Option<(i32, &'static str)> {
     MISTAKES.into_iter().find(|(_, name)| {

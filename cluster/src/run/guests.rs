@@ -20,7 +20,7 @@ use super::recovery::Stage;
 use super::stalls::Stall;
 use super::standing::Standing;
 use super::workload::ClientState;
-use crate::check::exits::{Excuse, reported_crash};
+use crate::check::exits::{Excuse, name_of_mistake, reported_crash};
 use crate::model::{GuestRole, LineKind, NodeTimes, ProgramLine, Start, excerpt};
 
 /// The time until a program that may exit is started again. It grows with each start.
@@ -267,7 +267,11 @@ impl ProgramRun {
             if !(has_lost_power
                 && matches!(
                     event,
-                    Event::Sent(_) | Event::Exited(_) | Event::Crashed(..) | Event::JobEnded(..)
+                    Event::Sent(_)
+                        | Event::Exited(_)
+                        | Event::Crashed(..)
+                        | Event::CaughtCrash(..)
+                        | Event::JobEnded(..)
                 ))
             {
                 self.handle_guest_event(id, event);
@@ -366,6 +370,10 @@ impl ProgramRun {
             (Event::Crashed(name, status), _) => {
                 let how = format!("{}, {status}", excerpt(&name, LINE_CHARS_MAX));
                 self.process_crashed(id, status.signal().unwrap_or_default(), &how);
+            }
+            (Event::CaughtCrash(name, signal), _) => {
+                let (name, caught) = (excerpt(&name, LINE_CHARS_MAX), name_of_mistake(signal));
+                self.process_crashed(id, signal, &format!("{name} has caught {caught}"));
             }
             (Event::Refused(name), _) => {
                 let name = excerpt(&name, LINE_CHARS_MAX);

@@ -169,7 +169,9 @@ const TABLE: &[(&[c_long], Treatment)] = &[
     (&[SYS_times], by!(process_times)),
 
     // Signals.
-    (&[SYS_rt_sigprocmask, SYS_rt_sigreturn, SYS_rt_sigpending, SYS_sigaltstack], PassedOn),
+    (&[SYS_rt_sigprocmask, SYS_rt_sigpending, SYS_sigaltstack], PassedOn),
+    // `resume` looks at this call, and lets it through within the same turn.
+    (&[SYS_rt_sigreturn], by!(let_through)),
     (&[SYS_rt_sigaction], by!(set_signal_action)),
     (&[SYS_kill, SYS_tkill, SYS_tgkill, SYS_rt_sigqueueinfo, SYS_rt_tgsigqueueinfo], by!(send_signal)),
     (&[SYS_pause, SYS_rt_sigsuspend], by!(suspend)),
@@ -292,6 +294,9 @@ impl Kernel<'_> {
         let call = in_modern_form(call_of(&self.thread().registers));
         self.thread().wake(State::Called);
         let handled = self.handle(call);
+        if self.system.has_used_disk {
+            self.note_work();
+        }
         // Another thread could change what the decision to let the call through rests on.
         let is_real = matches!(handled, Ok(State::Continues));
         self.settle(handled)?;
@@ -367,6 +372,7 @@ impl Kernel<'_> {
     }
 
     fn wait(&mut self, wait: Wait, until_ns: Option<u64>) -> Handled {
+        self.note_work();
         let thread = self.thread();
         thread.due_ns = until_ns.unwrap_or(NEVER);
         match wait {

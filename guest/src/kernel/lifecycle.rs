@@ -9,6 +9,7 @@ use std::process::ExitStatus;
 
 use afterimage_disk::disk::SimFs;
 
+use super::faults::FAULTS;
 use super::{Kernel, Process, Stall, State, System, Thread, Wait, calls};
 use crate::data_dir::DataDir;
 use crate::identity::Identity;
@@ -183,6 +184,7 @@ impl System {
             ran_ns: 0,
             spins_since_ns: None,
             undelivered: 0,
+            fault: None,
         });
         Ok(())
     }
@@ -289,6 +291,7 @@ impl Kernel<'_> {
 
     /// The current thread's `exec` has succeeded. It has become the first thread of its process.
     pub(super) fn replace_program(&mut self) -> Result<Tracee, GuestError> {
+        self.report_caught_fault(/* is_failure */ false)?;
         let first = self.thread().process;
         let threads = &mut self.system.threads;
         threads.retain(|thread| thread.process != first || thread.tracee == first);
@@ -302,6 +305,7 @@ impl Kernel<'_> {
         // These may belong to the former first thread, which has ended.
         thread.stall = Stall::default();
         thread.undelivered = 0;
+        thread.fault = None;
         thread.awaited_date_ns = None;
         let [handler, ..] = &mut self.process().fault_action;
         if *handler != libc::SIG_IGN as u64 {
@@ -327,7 +331,9 @@ impl Kernel<'_> {
         let end = ExitStatus::from_raw(status);
         // The status of a job tells of its crashes.
         let is_worker = self.process().parent.is_some() && self.process().job.is_none();
-        if is_worker && end.signal().is_some_and(|it| CRASHES.contains(&it)) {
+        let has_died_of_fault = end.signal().is_some_and(|signal| FAULTS.contains(&signal));
+        let is_reported = !has_died_of_fault && self.report_caught_fault(!end.success())?;
+        if is_worker && !is_reported && end.signal().is_some_and(|it| CRASHES.contains(&it)) {
             let name = process.name()?;
             self.hardware.events.push(Event::Crashed(name, end));
         }

@@ -76,7 +76,14 @@ impl Kernel<'_> {
         let next = loop {
             self.hardware.now_ns = boot_ns + self.system.clock.now_ns();
             match stop {
-                Stop::Call => break State::Called,
+                Stop::Call => {
+                    let registers = tracee.registers()?;
+                    if !self.follow_handlers(&registers) {
+                        self.end_turn(registers, State::Called, /* spins */ false);
+                        return Ok(());
+                    }
+                    tracee.resume(0)?;
+                }
                 Stop::Interrupted => break State::Continues,
                 Stop::Signal(libc::SIGSEGV) if cpu::emulate(tracee, self.uptime_ns())? => {
                     cpu::restore_action(tracee, self.process().fault_action)?;
@@ -102,7 +109,10 @@ impl Kernel<'_> {
                         self.thread().undelivered = signal;
                         break State::Continues;
                     }
-                    tracee.resume(signal)?;
+                    if let Some(next) = self.deliver_signal(signal)? {
+                        stop = next;
+                        continue;
+                    }
                 }
                 Stop::Cloned { is_vfork } => {
                     let child = self.adopt_child()?;

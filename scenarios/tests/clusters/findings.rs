@@ -35,6 +35,12 @@ fn an_injected_error_excuses_only_an_orderly_exit_and_the_report_shows_it() {
     let abort = format!("note {exit} (signal: 6 (SIGABRT)");
     ends("aborts", 0, &[&abort, words]);
     ends("segfaults", 1, &["fail(node-stays-up)", "SIGSEGV"]);
+    ends(
+        "catches",
+        1,
+        &["fail(node-stays-up)", "toy has caught SIGSEGV"],
+    );
+    ends("handles", 0, &[&orderly]);
     ends("strays", 1, &["fail(node-stays-up)", "SIGBUS"]);
     ends("divides", 1, &["fail(node-stays-up)", "SIGFPE"]);
 }

@@ -23,11 +23,17 @@ static char answer[8 * NUMBERS_MAX];
 
 static int has(const char *bug) { return strcmp(getenv("BUG"), bug) == 0; }
 
+static void quit(int signal) { _exit(7); }
+
+static void go_on(int signal) {}
+
 static void must(int holds, const char *what) {
     if (holds) return;
     fprintf(stderr, "fatal: %s\n", what);
     if (getenv("FOR")) sleep(atoi(getenv("FOR")));
     if (has("segfaults")) raise(SIGSEGV);
+    if (has("catches")) signal(SIGSEGV, quit), *(volatile int *)0 = 0;
+    if (has("handles")) signal(SIGSEGV, go_on), raise(SIGSEGV);
     if (has("divides")) raise(SIGFPE);
     if (has("strays")) raise(SIGBUS);
     if (has("aborts")) abort();

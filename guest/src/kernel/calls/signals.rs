@@ -112,6 +112,9 @@ impl Kernel<'_> {
             });
             return SUCCESS;
         }
+        if victims.contains(&self.thread().process) {
+            self.report_caught_fault(/* is_failure */ true)?;
+        }
         let sender = self.tracee();
         for victim in victims {
             self.signal_process(victim, SIGKILL);
