@@ -26,7 +26,7 @@ use rustix::io::Errno;
 use crate::interface::GuestError;
 pub use maps::{MappedFile, SMALL_MAPS_BYTES};
 pub use store_watch::MappedPage;
-use store_watch::StoreWatch;
+use store_watch::{StoreWatch, WatchEnd};
 
 pub const PAGE: usize = 4096;
 /// The inode number of the root, as in ext4. The simulated disk counts from 0.
@@ -36,11 +36,17 @@ pub const WHOLE_FILE: Range<u64> = 0..u64::MAX;
 /// The pages of a file that are not all zeros, by offset.
 type Pages = BTreeMap<u64, Vec<u8>>;
 
+/// The pages that a failed sync has marked as clean, and that a program may have stored again with the same
+/// bytes, unseen. These are their offsets, by the disk's number of the file.
+pub type UnwatchedPages = BTreeMap<u64, BTreeSet<u64>>;
+
 /// What the simulated disk does not keep, by its number of the file. It is durable at once.
 #[derive(Default)]
 pub struct FileAttributes {
     modes: BTreeMap<u64, u32>,
     pub modified_ns: BTreeMap<u64, u64>,
+    /// As of the latest stop. A power cut ends the doubt.
+    pub unwatched: UnwatchedPages,
 }
 
 impl FileAttributes {
@@ -91,6 +97,7 @@ pub struct DataDir {
     /// By real inode.
     pub mapped: BTreeMap<u64, MappedFile>,
     pub watch: StoreWatch,
+    pub unwatched: UnwatchedPages,
 }
 
 impl DataDir {
@@ -125,6 +132,7 @@ impl DataDir {
             ids,
             mapped: BTreeMap::new(),
             watch: StoreWatch::default(),
+            unwatched: attributes.unwatched.clone(),
         })
     }
 
@@ -209,6 +217,7 @@ impl DataDir {
 
     /// Call this when no program runs any more.
     pub fn close(&mut self, attributes: &mut FileAttributes) -> Result<(), GuestError> {
+        attributes.unwatched = self.unwatched.clone();
         let mut real = BTreeMap::new();
         self.list(Path::new(""), &mut real)?;
         self.keep_mode(Path::new("."), attributes)?;

@@ -153,6 +153,8 @@ pub enum Event {
     /// The named call or feature is not simulated, and the program got an error. A machine reports
     /// each name once.
     Refused(String),
+    /// A sync has saved mapped pages of an earlier, failed sync, which the program may not have stored again.
+    UnwatchedStores,
     /// A system call and its result, as text.
     Call(String),
 }

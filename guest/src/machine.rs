@@ -311,6 +311,7 @@ impl Machine {
         );
         self.has_power = false;
         hardware.changes.clear_memory();
+        hardware.attributes.unwatched.clear();
         stopped
     }
 

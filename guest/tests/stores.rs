@@ -35,12 +35,20 @@ fn node_whose_sync_fails() -> Node {
 }
 
 /// Runs the cases one after the other, each as a new start of the machine.
-fn durable_after(mut node: Node, binary: &Path, cases: &[&str]) -> String {
+fn run_cases(mut node: Node, binary: &Path, cases: &[&str]) -> Node {
     for case in cases {
         node.output(&program(binary, &[case]));
     }
     assert_eq!(node.disk.disarm_fails(), 0, "a fault has not fired");
+    node
+}
+
+fn durable(node: &Node) -> String {
     String::from_utf8(node.disk.durable_files().remove("file").unwrap()).unwrap()
+}
+
+fn durable_after(node: Node, binary: &Path, cases: &[&str]) -> String {
+    durable(&run_cases(node, binary, cases))
 }
 
 /// Fails where the real kernel can't show a store that changes no byte.
@@ -96,11 +104,14 @@ fn the_same_store_saves_a_page_after_a_failed_sync() {
     for cases in [
         &["store_again"][..],
         &["store_again_in_child"],
+        &["store_again_in_earlier_child"],
         &["only_fail_sync", "store_and_sync"],
+        &["fail_sync_and_unmap", "store_and_sync"],
     ] {
-        assert_eq!(
-            durable_after(node_whose_sync_fails(), &binary, cases),
-            "new",
+        let node = run_cases(node_whose_sync_fails(), &binary, cases);
+        assert_eq!(durable(&node), "new", "{cases:?}");
+        assert!(
+            !node.has_unwatched_stores || watched_stores().is_err(),
             "{cases:?}"
         );
     }
@@ -112,13 +123,28 @@ fn another_sync_alone_does_not_save_that_page() {
     require!(watched_stores());
     for cases in [
         &["only_sync_again"][..],
+        &["only_sync_again_after_fork"],
+        &["only_sync_again_beside_child"],
         &["only_fail_sync", "read_and_sync"],
+        &["fail_sync_and_exec", "read_and_sync"],
     ] {
-        assert_eq!(
-            durable_after(node_whose_sync_fails(), &binary, cases),
-            "old",
-            "{cases:?}"
-        );
+        let node = run_cases(node_whose_sync_fails(), &binary, cases);
+        assert_eq!(durable(&node), "old", "{cases:?}");
+        assert!(!node.has_unwatched_stores, "{cases:?}");
+    }
+}
+
+#[test]
+fn the_sync_of_a_page_that_has_lost_its_watch_saves_it_and_is_reported() {
+    let binary = require!(compiled("stores"));
+    for cases in [
+        &["fail_sync_and_unmap", "read_and_sync"][..],
+        &["fail_sync_and_unmap", "sync_all"],
+        &["fail_sync_and_replace_map", "read_and_sync"],
+    ] {
+        let node = run_cases(node_whose_sync_fails(), &binary, cases);
+        assert_eq!(durable(&node), "new", "{cases:?}");
+        assert!(node.has_unwatched_stores, "{cases:?}");
     }
 }
 

@@ -130,6 +130,7 @@ pub struct Node {
     pub stdout: Vec<String>,
     pub stderr: Vec<String>,
     pub refused: Vec<String>,
+    pub has_unwatched_stores: bool,
     pub exit: Option<ExitStatus>,
 }
 
@@ -148,6 +149,7 @@ impl Node {
             stdout: Vec::new(),
             stderr: Vec::new(),
             refused: Vec::new(),
+            has_unwatched_stores: false,
             exit: None,
         }
     }
@@ -176,6 +178,7 @@ impl Node {
                 Event::Crashed(name, status) => self.stderr.push(format!("{name}: {status}")),
                 Event::CaughtCrash(_, signal) => self.stderr.push(format!("caught {signal}")),
                 Event::Refused(name) => self.refused.push(name),
+                Event::UnwatchedStores => self.has_unwatched_stores = true,
                 Event::Diagnostic(_) => {}
             }
         }

@@ -21,7 +21,7 @@ use super::stalls::Stall;
 use super::standing::Standing;
 use super::workload::ClientState;
 use crate::check::exits::{Excuse, name_of_mistake, reported_crash};
-use crate::model::{GuestRole, LineKind, NodeTimes, ProgramLine, Start, excerpt};
+use crate::model::{GapKind, GuestRole, LineKind, NodeTimes, ProgramLine, Start, excerpt};
 
 /// The time until a program that may exit is started again. It grows with each start.
 pub(super) const RESTART_US: u64 = 300_000;
@@ -380,6 +380,7 @@ impl ProgramRun {
                 self.trace_program(id, LineKind::Log, "refused", || name.clone());
                 self.guest(id).log.refused_calls.insert(name);
             }
+            (Event::UnwatchedStores, role) => self.gaps.open(GapKind::UnwatchedStores.of(role)),
             (Event::Call(call), _) => {
                 self.trace_program(id, LineKind::Log, "call", || excerpt(&call, LINE_CHARS_MAX));
             }

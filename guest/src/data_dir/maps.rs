@@ -4,12 +4,14 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::rc::Rc;
 
+use afterimage_disk::__private::{cached_len, pages_of_failed_syncs};
 use afterimage_disk::disk::{OpenFile, SimFs, is_injected};
 use afterimage_disk::fs::FileExt as _;
 
-use super::{DataDir, PAGE, changes, real_pages};
+use super::{DataDir, PAGE, WatchEnd, changes, real_pages};
 use crate::tracee::Tracee;
 
 /// Finding the stores into a map means comparing the whole file.
@@ -88,10 +90,48 @@ impl DataDir {
     }
 
     pub fn collect_watched_stores(&mut self) {
-        for page in self.watch.take_stored() {
-            if let Some(mapped) = self.mapped.get_mut(&page.inode) {
-                mapped.dirty_pages.insert(page.offset);
+        for (page, end) in self.watch.take_ended() {
+            let Some(mapped) = self.mapped.get_mut(&page.inode) else {
+                continue;
+            };
+            let pages = match end {
+                WatchEnd::Stored => &mut mapped.dirty_pages,
+                WatchEnd::Lost => self.unwatched.entry(mapped.file.id()).or_default(),
+            };
+            pages.insert(page.offset);
+        }
+    }
+
+    /// Comes between the write-back of a file and its sync. A page that may have been stored again counts
+    /// as stored, so that a correct program never loses its data. Returns whether there was such a page.
+    pub fn assume_stores(&mut self, file: &OpenFile) -> io::Result<bool> {
+        let Some(unwatched) = self.unwatched.remove(&file.id()) else {
+            return Ok(false);
+        };
+        let doubtful = &unwatched & &pages_of_failed_syncs(file);
+        let (pages, len) = (
+            super::simulated_pages(&self.disk, file.id()),
+            cached_len(file),
+        );
+        for offset in &doubtful {
+            let page = pages.get(offset).map_or(&[0; PAGE][..], Vec::as_slice);
+            let page_len = PAGE.min(len.unwrap_or(0).saturating_sub(*offset) as usize);
+            file.write_all_at(&page[..page_len], *offset)?;
+        }
+        Ok(!doubtful.is_empty())
+    }
+
+    /// The same before a sync of all files.
+    pub fn assume_all_stores(&mut self) -> io::Result<bool> {
+        let mut has_assumed = false;
+        if !self.unwatched.is_empty() {
+            for entry in self.disk.entries() {
+                if self.unwatched.contains_key(&entry.id) {
+                    let file = self.process.open_file(Path::new(&entry.path))?;
+                    has_assumed |= self.assume_stores(&file)?;
+                }
             }
         }
+        Ok(has_assumed)
     }
 }

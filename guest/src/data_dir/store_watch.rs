@@ -2,8 +2,8 @@
 //! page again so that the next sync writes it.
 //!
 //! With a `userfaultfd` of Linux 6.7, the real kernel write-protects a page, and lifts the protection
-//! by itself at the first store. A page counts as stored unless it is seen to be still protected, so
-//! a correct program never loses its data.
+//! by itself at the first store. The protection goes with the map, so after a `munmap` nothing tells
+//! whether a page was stored.
 #![allow(unsafe_code)]
 
 use std::collections::BTreeMap;
@@ -24,8 +24,9 @@ const API_VERSION: u64 = 0xaa;
 const FEATURES: u64 = 1 << 12 | 1 << 15;
 const REGISTER_FOR_PROTECTION: u64 = 2;
 const PROTECT: u64 = 1;
-/// The bit of an entry of `/proc/ID/pagemap`.
+/// The bits of an entry of `/proc/ID/pagemap`.
 const IS_PROTECTED: u64 = 1 << 57;
+const IS_PRESENT: u64 = 1 << 63;
 
 /// The number of an `ioctl` of `userfaultfd`.
 #[derive(Clone, Copy)]
@@ -44,9 +45,17 @@ pub struct MappedPage {
     pub offset: u64,
 }
 
+/// Why the watch of a page has ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum WatchEnd {
+    Stored,
+    /// The page may have been stored or not.
+    Lost,
+}
+
 #[derive(Default)]
 pub struct StoreWatch {
-    /// The `userfaultfd` of each process that has needed one.
+    /// The `userfaultfd` of each process that has mapped a file through a writable descriptor.
     handles: BTreeMap<Tracee, File>,
     pages: Vec<MappedPage>,
 }
@@ -56,14 +65,24 @@ impl StoreWatch {
         self.pages.contains(&page)
     }
 
-    /// `thread` belongs to the page's process, and is stopped at the end of a call. `map` has the
-    /// addresses of the whole map, which the kernel would otherwise split.
-    pub fn add(&mut self, thread: Tracee, page: MappedPage, map: &Range<u64>) -> io::Result<()> {
-        let handle = match self.handles.remove(&page.process) {
-            Some(handle) => handle,
-            None => open_handle(thread, page.process)?,
-        };
-        let handle = self.handles.entry(page.process).or_insert(handle);
+    pub fn can_watch(&self, process: Tracee) -> bool {
+        self.handles.contains_key(&process)
+    }
+
+    /// `thread` belongs to the process, and is new or stopped at the end of a call. No such stop may be
+    /// at hand when a sync fails, so this comes with the map.
+    pub fn prepare(&mut self, thread: Tracee, process: Tracee) {
+        // The real kernel may be too old for a watch, or forbid it. Then `add` fails.
+        if !self.can_watch(process)
+            && let Ok(handle) = open_handle(thread, process)
+        {
+            self.handles.insert(process, handle);
+        }
+    }
+
+    /// `map` has the addresses of the whole map, which the kernel would otherwise split.
+    pub fn add(&mut self, page: MappedPage, map: &Range<u64>) -> io::Result<()> {
+        let handle = (self.handles.get(&page.process)).ok_or(io::ErrorKind::Unsupported)?;
         let map_len = map.end - map.start;
         control(
             handle,
@@ -79,10 +98,21 @@ impl StoreWatch {
         Ok(())
     }
 
-    /// Ends the watch of the pages that may have been stored into, and returns them.
-    pub fn take_stored(&mut self) -> Vec<MappedPage> {
-        let may_be_stored = |page: &mut MappedPage| !matches!(is_protected(*page), Ok(true));
-        self.pages.extract_if(.., may_be_stored).collect()
+    /// Ends the watch of the pages that are no longer protected, and returns them.
+    pub fn take_ended(&mut self) -> Vec<(MappedPage, WatchEnd)> {
+        let mut ended = Vec::new();
+        self.pages.retain(|page| {
+            // A page that can't be looked at has lost its watch.
+            let end = end_of_watch(*page).unwrap_or(Some(WatchEnd::Lost));
+            ended.extend(end.map(|end| (*page, end)));
+            end.is_none()
+        });
+        ended
+    }
+
+    /// A new map has taken these addresses.
+    pub fn forget_range(&mut self, process: Tracee, addresses: Range<u64>) {
+        (self.pages).retain(|page| page.process != process || !addresses.contains(&page.address));
     }
 
     pub fn forget(&mut self, process: Tracee) {
@@ -109,9 +139,21 @@ fn control<const N: usize>(handle: &File, request: Request, mut words: [u64; N])
     checked(unsafe { libc::ioctl(handle.as_raw_fd(), number as _, words.as_mut_ptr()) }).map(drop)
 }
 
-fn is_protected(page: MappedPage) -> io::Result<bool> {
+fn end_of_watch(page: MappedPage) -> io::Result<Option<WatchEnd>> {
     let mut entry = [0; size_of::<u64>()];
     let at = page.address / PAGE as u64 * entry.len() as u64;
     File::open(page.process.caller().proc("pagemap"))?.read_exact_at(&mut entry, at)?;
-    Ok(u64::from_ne_bytes(entry) & IS_PROTECTED != 0)
+    let entry = u64::from_ne_bytes(entry);
+    if entry & IS_PROTECTED != 0 {
+        return Ok(None);
+    }
+    // Other memory may have taken the place of the map.
+    let maps = page.process.caller().shared_maps(page.address, 1);
+    let is_mapped = (maps.iter().flatten())
+        .any(|map| map.file.ends_with(&format!(" {}", page.inode)) && map.offset == page.offset);
+    Ok(Some(if is_mapped && entry & IS_PRESENT != 0 {
+        WatchEnd::Stored
+    } else {
+        WatchEnd::Lost
+    }))
 }

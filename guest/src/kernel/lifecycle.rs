@@ -284,8 +284,11 @@ impl Kernel<'_> {
         for object in process.objects.values() {
             self.hardware.objects.retain(*object);
         }
+        if self.system.data.watch.can_watch(parent) && !process.borrows_memory {
+            self.system.data.watch.prepare(child, child);
+        }
         self.system.processes.insert(child, process);
-        self.watch_unsaved_pages(None)?;
+        self.watch_unsaved_pages()?;
         Ok(child)
     }
 
@@ -316,6 +319,7 @@ impl Kernel<'_> {
         self.process().auxv = prepare_program(self.hardware, first)?;
         self.forget_closed_descriptors();
         self.system.aio.forget_process(first);
+        self.system.data.watch.forget(first);
         self.system.end_vfork(first);
         Ok(first)
     }

@@ -56,11 +56,15 @@ impl Kernel<'_> {
         self.system
             .clock
             .set(self.uptime_ns() + CALL_NS, boot_date_ns);
+        let is_exec =
+            state == State::Continues && [libc::SYS_execve, libc::SYS_execveat].contains(&number);
+        if is_exec {
+            // The process is about to lose its maps.
+            self.system.data.collect_watched_stores();
+        }
         self.prepare_breakpoints(number)?;
         trap_own_instructions();
         tracee.resume(mem::take(&mut self.thread().undelivered))?;
-        let is_exec =
-            state == State::Continues && [libc::SYS_execve, libc::SYS_execveat].contains(&number);
         let mut stop = if is_exec && self.has_siblings() {
             stop_after_exec(tracee)?
         } else {

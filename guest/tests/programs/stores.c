@@ -85,6 +85,50 @@ static void only_sync_again(void) {
     assert(msync(fail_sync(), 3, MS_SYNC) == 0);
 }
 
+static void only_sync_again_after_fork(void) {
+    char *stored = fail_sync();
+    if (fork() == 0) _exit(0);
+    assert(wait(0) > 0 && msync(stored, 3, MS_SYNC) == 0);
+}
+
+// The child has the map before the sync fails.
+static void sync_again_beside_child(int stores_again) {
+    char *stored = map(RW), byte;
+    int has_failed[2];
+    assert(pipe(has_failed) == 0);
+    if (fork() == 0) {
+        if (read(has_failed[0], &byte, 1) == 1 && stores_again) store(stored);
+        _exit(0);
+    }
+    assert(msync(store(stored), 3, MS_SYNC) < 0 && write(has_failed[1], "", 1) == 1);
+    assert(wait(0) > 0 && msync(stored, 3, MS_SYNC) == 0);
+}
+
+static void store_again_in_earlier_child(void) {
+    sync_again_beside_child(1);
+}
+
+static void only_sync_again_beside_child(void) {
+    sync_again_beside_child(0);
+}
+
+static void fail_sync_and_unmap(void) {
+    assert(munmap(fail_sync(), PAGE) == 0);
+}
+
+static void fail_sync_and_replace_map(void) {
+    store(mmap(fail_sync(), PAGE, RW, MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED, -1, 0));
+}
+
+static void fail_sync_and_exec(void) {
+    fail_sync();
+    execl("/bin/true", "true", NULL);
+}
+
+static void sync_all(void) {
+    sync();
+}
+
 static void store_and_sync(void) {
     assert(msync(store(map(RW)), 3, MS_SYNC) == 0);
 }
@@ -135,6 +179,13 @@ int main(int argc, char **argv) {
     CASE(store_again);
     CASE(store_again_in_child);
     CASE(only_sync_again);
+    CASE(only_sync_again_after_fork);
+    CASE(store_again_in_earlier_child);
+    CASE(only_sync_again_beside_child);
+    CASE(fail_sync_and_unmap);
+    CASE(fail_sync_and_replace_map);
+    CASE(fail_sync_and_exec);
+    CASE(sync_all);
     CASE(store_and_sync);
     CASE(read_and_sync);
     CASE(large_writable_map);

@@ -79,6 +79,36 @@ fn a_client_that_overwrites_before_it_reads_is_blind() {
     shell.replays(&cluster_file("register", 1, ""), cut, 0, &[]);
 }
 
+/// Syncs a mapped page until that succeeds, without storing it again.
+const RETRY_C: &str = r#"
+#include <fcntl.h>
+#include <sys/mman.h>
+#include <unistd.h>
+int main(int argc, char **argv) {
+    int file = open("/data/mapped", O_RDWR | O_CREAT, 0600);
+    if (write(file, "old", 3) != 3 || fsync(file)) return 1;
+    char *map = mmap(0, 3, PROT_WRITE, MAP_SHARED, file, 0);
+    sleep(1);
+    *map = 'n';
+    if (msync(map, 3, MS_SYNC) && !munmap(map, 3) && argc > 1) return fsync(file);
+}
+"#;
+
+#[test]
+fn a_repeated_sync_of_a_page_that_was_unmapped_is_blind() {
+    let shell = require!(toy());
+    shell.put("retry.c", RETRY_C);
+    shell.sh("cc -o retry retry.c", 0);
+    let gap = "blind n1 synced mapped pages again after a failed sync";
+    for (argument, status, expected) in [("again", 3, &[gap][..]), ("", 0, &[])] {
+        let command = format!("'./retry {argument} & exec ./toy server'");
+        let file = cluster_file("set", 1, "").replace(r#"["./toy", "server"]"#, &command);
+        shell.put_cluster(&file, "s1 @100 fail n1 op=sync:mapped");
+        shell.sh("sed -i s/ms=1000/ms=1500/ a.plan", 0);
+        shell.prints(super::REPLAY, status, expected);
+    }
+}
+
 #[test]
 fn a_worker_that_crashes_before_the_first_success_is_a_blind_gap() {
     let shell = require!(toy());

@@ -147,7 +147,7 @@ impl Kernel<'_> {
             // A copy that fails moves no offset, so its sync can't be left for later.
             self.begin_operation(true)?;
             let written = target.offset..target.offset + count;
-            self.sync_in_call(file, &target.opened.path(), mode, Some(written))?;
+            self.sync_file(file, &target.opened.path(), mode, Some(written))?;
         }
         source.advance(count, self.memory())?;
         target.advance(count, self.memory())?;

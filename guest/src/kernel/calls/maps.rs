@@ -45,14 +45,20 @@ impl Kernel<'_> {
         if !opened.is_writable() {
             return Ok(State::Continues);
         }
+        // The new map may replace one whose pages are watched.
+        self.system.data.collect_watched_stores();
         let address = self.real(number, args)?;
+        let (thread, process) = (self.tracee(), self.thread().process);
+        let (watch, start) = (&mut self.system.data.watch, address.cast_unsigned());
+        watch.forget_range(process, start..start + args[1]);
+        watch.prepare(thread, process);
         self.release_deleted_maps()?;
         let real = open_whatever_the_mode(&opened.path())?;
         let entry = self.system.data.mapped.entry(real.metadata()?.ino());
         let mapped = entry.or_insert_with(|| MappedFile::new(data.file.clone(), real));
         mapped.file = data.file.clone();
         mapped.was_writable |= is_writable;
-        self.watch_unsaved_pages(Some(self.tracee()))?;
+        self.watch_unsaved_pages()?;
         Ok(State::Returns(address))
     }
 
@@ -74,7 +80,7 @@ impl Kernel<'_> {
                 self.process().has_shared_maps = true;
             }
         }
-        self.watch_unsaved_pages(Some(self.tracee()))?;
+        self.watch_unsaved_pages()?;
         result.and(SUCCESS)
     }
 
@@ -97,7 +103,7 @@ impl Kernel<'_> {
             let mapped = self.system.data.mapped.get(&inode);
             let mapped = mapped.ok_or_else(|| io::Error::other("a shared map was not seen"))?;
             let (file, real) = (mapped.file.clone(), own_path(&mapped.real));
-            self.sync_in_call(&file, &real, SyncMode::Data, Some(map.bytes()))?;
+            self.sync_file(&file, &real, SyncMode::Data, Some(map.bytes()))?;
         }
         for map in shared_maps(self.tracee(), address, len)? {
             let layers = &mut self.hardware.changes.layers;
@@ -133,12 +139,8 @@ impl Kernel<'_> {
     }
 
     /// Sees to it that a store saves a page which a failed sync has marked as clean, even if the store
-    /// changes no byte. `stopped` is the current thread, if it is at the end of a call. The pages of
-    /// other processes can't be watched, so they count as stored.
-    pub(in crate::kernel) fn watch_unsaved_pages(
-        &mut self,
-        stopped: Option<Tracee>,
-    ) -> io::Result<()> {
+    /// changes no byte.
+    pub(in crate::kernel) fn watch_unsaved_pages(&mut self) -> io::Result<()> {
         let has_unsaved = |mapped: &MappedFile| {
             mapped.was_writable && !pages_of_failed_syncs(&mapped.file).is_empty()
         };
@@ -147,7 +149,10 @@ impl Kernel<'_> {
         }
         self.system.data.collect_watched_stores();
         for process in self.system.process_ids() {
-            let thread = stopped.filter(|_| self.thread().process == process);
+            // Its parent's watch covers that memory.
+            if self.system.processes[&process].borrows_memory {
+                continue;
+            }
             for (inode, map) in self.maps_on_disk(process, 0, u64::MAX)? {
                 let data = &mut self.system.data;
                 let Some(mapped) = data.mapped.get_mut(&inode).filter(|_| map.is_writable) else {
@@ -161,13 +166,9 @@ impl Kernel<'_> {
                         inode,
                         offset,
                     };
-                    // The real kernel may be too old for a watch, or forbid it.
-                    let is_watched = data.watch.has(page)
-                        || thread.is_some_and(|thread| {
-                            data.watch.add(thread, page, &map.addresses).is_ok()
-                        });
-                    if !is_watched {
-                        mapped.dirty_pages.insert(offset);
+                    if !data.watch.has(page) && data.watch.add(page, &map.addresses).is_err() {
+                        let unwatched = data.unwatched.entry(mapped.file.id()).or_default();
+                        unwatched.insert(offset);
                     }
                 }
             }

@@ -1,9 +1,9 @@
 //! The calls that make files and directories durable. A call that Linux rejects syncs nothing.
 
-use std::fs;
 use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::{fs, io};
 
 use afterimage_disk::disk::OpenFile;
 use afterimage_disk::fs::{File, Fs, SyncMode};
@@ -14,6 +14,7 @@ use rustix::io::Errno;
 use super::files::Opened;
 use super::{CallError, Handled, SUCCESS, require};
 use crate::data_dir::WHOLE_FILE;
+use crate::interface::Event;
 use crate::kernel::{Kernel, State};
 
 /// One sync in this many takes effect at its beginning, and so leaves out what other threads write
@@ -72,7 +73,7 @@ impl Kernel<'_> {
             return Ok(State::Called);
         }
         if let Some(file) = &opened.file {
-            self.sync_in_call(file, &opened.path(), mode, None)?;
+            self.sync_file(file, &opened.path(), mode, None)?;
         } else {
             let dir = self.on_disk(&fs::read_link(opened.path())?)?;
             self.disk_result(self.system.data.process.sync_dir(&dir))?;
@@ -95,8 +96,11 @@ impl Kernel<'_> {
             self.hardware.changes.layers.sync_all()?;
         }
         let data = &mut self.system.data;
-        let synced = data.write_back(None).and_then(|()| data.process.sync_all());
-        match self.disk_result(synced) {
+        let assumed = data
+            .write_back(None)
+            .and_then(|()| data.assume_all_stores());
+        let synced = self.report_assumed_stores(assumed);
+        match synced.and_then(|()| self.disk_result(self.system.data.process.sync_all())) {
             // `sync` has no way to report an error.
             Err(CallError::Errno(_)) if call.number == SYS_sync => SUCCESS,
             result => result.and(SUCCESS),
@@ -143,7 +147,7 @@ impl Kernel<'_> {
         } = write;
         let len = bytes.end - bytes.start;
         if let (Some(file), Some(mode)) = (&opened.file, opened.sync_mode())
-            && let Err(error) = self.sync_in_call(file, &opened.path(), mode, Some(bytes))
+            && let Err(error) = self.sync_file(file, &opened.path(), mode, Some(bytes))
         {
             // Linux moves the position only if the call succeeds, so a retry overwrites these bytes.
             if let Some(position) = position {
@@ -154,21 +158,11 @@ impl Kernel<'_> {
         Ok(State::Returns(len.cast_signed()))
     }
 
-    /// Like `sync_file`, in a call of the current thread that the real kernel has not been asked in.
-    pub(super) fn sync_in_call(
-        &mut self,
-        file: &OpenFile,
-        real: &Path,
-        mode: SyncMode,
-        bytes: Option<Range<u64>>,
-    ) -> Handled<()> {
-        let synced = self.sync_file(file, real, mode, bytes);
-        if matches!(synced, Err(CallError::Errno(_))) {
-            // Calls can be injected only at the end of another.
-            self.real(SYS_getpid, [0; 6])?;
-            self.watch_unsaved_pages(Some(self.tracee()))?;
+    fn report_assumed_stores(&mut self, has_assumed: io::Result<bool>) -> Handled<()> {
+        if self.disk_result(has_assumed)? {
+            self.hardware.events.push(Event::UnwatchedStores);
         }
-        synced
+        Ok(())
     }
 
     pub(super) fn sync_file(
@@ -178,9 +172,14 @@ impl Kernel<'_> {
         mode: SyncMode,
         bytes: Option<Range<u64>>,
     ) -> Handled<()> {
-        let written = self.system.data.write_back(Some(file.id()));
-        self.disk_result(written)?;
+        let data = &mut self.system.data;
+        let assumed = (data.write_back(Some(file.id()))).and_then(|()| data.assume_stores(file));
+        self.report_assumed_stores(assumed)?;
         let synced = bytes.map_or_else(|| file.sync(mode), |bytes| file.sync_pages(mode, bytes));
-        self.file_result(synced, file, real, WHOLE_FILE)
+        let synced = self.file_result(synced, file, real, WHOLE_FILE);
+        if matches!(synced, Err(CallError::Errno(_))) {
+            self.watch_unsaved_pages()?;
+        }
+        synced
     }
 }

@@ -216,11 +216,7 @@ impl Kernel<'_> {
             } => {
                 let count = written.as_ref().map_or(0, |bytes| bytes.end - bytes.start);
                 if let Some(file) = &opened.file {
-                    let synced = self.sync_file(file, &opened.path(), mode, written);
-                    if matches!(synced, Err(CallError::Errno(_))) {
-                        self.watch_unsaved_pages(None)?;
-                    }
-                    synced?;
+                    self.sync_file(file, &opened.path(), mode, written)?;
                 } else {
                     self.sync_outside(&opened, mode)?;
                 }
