@@ -17,7 +17,11 @@ pub struct Gaps(BTreeMap<Gap, Runs>);
 struct Runs {
     open: u64,
     closed: u64,
+    /// Why the gap does not count. Only a replay has that, and replays are not merged.
+    exemption: Option<&'static str>,
 }
+
+const ONLY_STARTS: &str = "a written plan without faults only asks whether the machines start";
 
 /// A gap as the JSON reports have it. `merge` reads only the gap and its counts.
 #[derive(Serialize, Deserialize)]
@@ -30,6 +34,8 @@ pub struct CountedGap {
     closed_runs: u64,
     pub text: String,
     remedy: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    excused: Option<String>,
 }
 
 impl Gaps {
@@ -39,8 +45,14 @@ impl Gaps {
         let counted = run.programs().gaps.iter().filter_map(|(gap, state)| {
             let runs = match state {
                 GapState::Open if has_failed && gap.kind.remedy().is_some() => return None,
-                GapState::Open => Runs { open: 1, closed: 0 },
-                GapState::Closed if run.verdict == Verdict::Pass => Runs { open: 0, closed: 1 },
+                GapState::Open => Runs {
+                    open: 1,
+                    ..Runs::default()
+                },
+                GapState::Closed if run.verdict == Verdict::Pass => Runs {
+                    closed: 1,
+                    ..Runs::default()
+                },
                 GapState::Closed => return None,
             };
             Some((gap.clone(), runs))
@@ -49,12 +61,14 @@ impl Gaps {
     }
 
     /// The gaps of a run that stands alone. If one is blind, the run becomes vacuous.
-    ///
-    /// A written plan without a fault only asks whether the machines start, so it needs no workload.
     pub fn rule_on_replay(run: &mut Outcome, is_hand_written: bool) -> Self {
         let mut gaps = Gaps::of_run(run);
-        if is_hand_written && run.programs().gaps.is_open(GapKind::NoFaults) {
-            gaps.0.remove(&GapKind::NoWorkload.into());
+        if is_hand_written
+            && run.programs().gaps.is_open(GapKind::NoFaults)
+            && let Some(runs) = gaps.0.get_mut(&GapKind::NoWorkload.into())
+            && runs.open > 0
+        {
+            runs.exemption = Some(ONLY_STARTS);
         }
         if run.verdict == Verdict::Pass && gaps.blind().next().is_some() {
             run.verdict = Verdict::Vacuous;
@@ -77,11 +91,15 @@ impl Gaps {
     fn all(&self) -> impl Iterator<Item = CountedGap> {
         self.0.iter().map(|(gap, runs)| CountedGap {
             gap: gap.clone(),
-            class: gap.kind.class(runs.open, runs.closed),
+            class: match runs.exemption {
+                Some(_) => GapClass::Fact,
+                None => gap.kind.class(runs.open, runs.closed),
+            },
             runs: runs.open,
             closed_runs: runs.closed,
             text: gap.to_string(),
             remedy: gap.kind.remedy().map(str::to_owned),
+            excused: runs.exemption.map(str::to_owned),
         })
     }
 
@@ -96,7 +114,10 @@ impl Gaps {
 
     /// The rows for a single run, each with its name.
     pub fn rows_of_replay(&self) -> impl Iterator<Item = String> {
-        let row = |gap: CountedGap| format!("{:<9} {}", row_name(gap.class), gap.describe());
+        let row = |gap: CountedGap| match &gap.excused {
+            Some(reason) => format!("{:<9} {}: {reason}", "excused", gap.describe()),
+            None => format!("{:<9} {}", row_name(gap.class), gap.describe()),
+        };
         self.open().map(row)
     }
 }
@@ -145,6 +166,7 @@ impl From<Vec<CountedGap>> for Gaps {
             let runs = Runs {
                 open: counted.runs,
                 closed: counted.closed_runs,
+                exemption: None,
             };
             (counted.gap, runs)
         };

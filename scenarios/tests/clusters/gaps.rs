@@ -41,7 +41,16 @@ fn a_cluster_without_a_workload_is_blind_in_each_command() {
     shell.put("toy.toml", &with_script(&always(true)));
     shell.prints(campaign, 0, &[]);
     // A written plan without faults only asks whether the machines start.
-    shell.replays(&with_script("true"), "", 0, &["no fault was planned"]);
+    let excused = "excused the file has no `model`";
+    let reason = "only asks whether the machines start";
+    let rows = ["no fault was planned", excused, reason];
+    shell.replays(&with_script("true"), "", 0, &rows);
+    let replayed = shell.json(super::REPLAY, 0);
+    let gap = gap_of(&replayed["gaps"], "no-workload");
+    assert_eq!(gap["class"], "fact");
+    assert!(gap["excused"].as_str().unwrap().ends_with(reason));
+    let text = shell.replays(&with_script(&always(true)), "", 0, &[]);
+    assert!(!text.contains("excused"), "{text}");
 }
 
 #[test]
