@@ -79,6 +79,40 @@ fn a_gap_that_another_shard_has_closed_is_only_sampled() {
     }
 }
 
+/// Scripts read these fields, and `merge` reads the first five from the reports of other shards.
+#[test]
+fn a_gap_has_the_documented_fields_in_each_report() {
+    let shell = require!(toy());
+    let file = format!("faults = []\n{}", cluster_file("register", 1, "moves-on"));
+    shell.put("toy.toml", &file);
+    shell.prints(
+        "cluster toy.toml --seeds 1 --shard 0/1 --json part.json",
+        3,
+        &[],
+    );
+    let part: Value = shell.read("part.json").parse().unwrap();
+    let merged = shell.json("merge part.json", 3);
+    let gaps = &part["programs"]["gaps"];
+    assert_eq!(*gaps, merged["programs"]["gaps"]);
+    for (kind, subject, class, runs, has_remedy) in [
+        ("unread-keys", "", "blind", 1, true),
+        ("no-faults", "", "fact", 1, false),
+        ("node-never-served", "n1", "tested", 0, true),
+    ] {
+        let gap = gap_of(gaps, kind);
+        let expected = json!({
+            "kind": kind,
+            "subject": subject,
+            "class": class,
+            "runs": runs,
+            "closed_runs": 1 - runs,
+            "text": gap["text"].as_str().expect("a text"),
+            "remedy": has_remedy.then(|| gap["remedy"].as_str().expect("a remedy")),
+        });
+        assert_eq!(*gap, expected);
+    }
+}
+
 #[test]
 fn a_client_that_overwrites_before_it_reads_is_blind() {
     let shell = require!(toy());
