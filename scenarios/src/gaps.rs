@@ -103,9 +103,9 @@ impl Gaps {
         })
     }
 
-    /// The gaps that some run has left open.
+    /// The gaps that the runs have left open.
     pub fn open(&self) -> impl Iterator<Item = CountedGap> {
-        self.all().filter(|gap| gap.runs > 0)
+        self.all().filter(|gap| gap.class != GapClass::Tested)
     }
 
     pub fn blind(&self) -> impl Iterator<Item = CountedGap> {

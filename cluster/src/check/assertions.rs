@@ -59,8 +59,12 @@ pub(crate) struct Assertions {
     /// What the programs expect to reach at some time, and whether they have.
     pub points: BTreeMap<String, bool>,
     pub has_dropped_points: bool,
-    /// An assertion that can fail was evaluated, or declared as unreachable.
+    /// An assertion or a test command that can fail was evaluated.
     pub can_fail: bool,
+    /// Such a declaration checks something only if a workload drives the program.
+    pub has_declared_unreachable: bool,
+    /// The points that are an `always`. One that is never evaluated has checked nothing.
+    pub always: BTreeSet<String>,
     /// The machines that have written an assertion.
     pub writers: BTreeSet<GuestRole>,
 }
@@ -93,11 +97,13 @@ impl Assertions {
         let name = excerpt(&it.message, NAME_CHARS_MAX);
         let is_unreachable = it.assert_type == AssertType::Reachability && !it.must_hit;
         let is_always = it.assert_type == AssertType::Always;
-        self.can_fail |= is_unreachable || is_always && it.hit;
+        self.can_fail |= (is_unreachable || is_always) && it.hit;
+        self.has_declared_unreachable |= is_unreachable;
         if it.must_hit {
             let is_reached = it.hit && (it.condition || it.assert_type != AssertType::Sometimes);
             if self.points.len() < POINTS_MAX || self.points.contains_key(&name) {
                 *self.points.entry(name.clone()).or_default() |= is_reached;
+                self.always.extend(is_always.then(|| name.clone()));
             } else {
                 self.has_dropped_points = true;
             }

@@ -21,7 +21,7 @@ pub enum GapClass {
     Sampled,
     /// It explains the runs, and hides no loss.
     Fact,
-    /// No run has left the gap open.
+    /// No run has left the gap open, or one run has tested enough.
     Tested,
 }
 
@@ -39,6 +39,7 @@ pub enum GapKind {
     OldReadsFailed,
     UnprovenOutage,
     UnflushedAssertions,
+    UnevaluatedAlways,
     EndUnchecked,
     FinallyPrevented,
     DivertedAssertions,
@@ -72,6 +73,8 @@ enum Rule {
     Always(GapClass),
     /// Blind if at least this many runs have left it open and none has closed it, and otherwise sampled.
     BlindUnlessClosed(u64),
+    /// Blind unless a run has closed it, and then no gap at all.
+    BlindOrTested,
     /// Blind if more runs have left it open than closed it. Chance can do either.
     BlindInMostRuns,
 }
@@ -106,6 +109,8 @@ impl GapKind {
                 "let the clients ask each node, with a timeout well below `available_within`"),
             UnflushedAssertions => (Rule::BlindInMostRuns, "a program of {} was killed before it had flushed its assertions, so a failed one may be lost",
                 "flush after each assertion"),
+            UnevaluatedAlways => (Rule::BlindOrTested, "the `always` assertion `{}` was declared, but not evaluated",
+                "let the workload reach it, run more seeds, or make it an `always or unreachable`"),
             EndUnchecked => (CLOSABLE, "no `eventually_` or `finally_` command of the template {} has checked the end of the run",
                 "move the test commands to a client, which no fault kills, or make the check an `eventually_` command"),
             FinallyPrevented => (Rule::BlindUnlessClosed(FINALLY_RUNS),
@@ -152,6 +157,8 @@ impl GapKind {
             Rule::BlindUnlessClosed(runs) if open_runs >= runs && closed_runs == 0 => {
                 GapClass::Blind
             }
+            Rule::BlindOrTested if closed_runs == 0 => GapClass::Blind,
+            Rule::BlindOrTested => GapClass::Tested,
             Rule::BlindInMostRuns if open_runs > closed_runs => GapClass::Blind,
             Rule::BlindUnlessClosed(_) | Rule::BlindInMostRuns => GapClass::Sampled,
         }
@@ -244,7 +251,8 @@ impl RunGaps {
 mod tests {
     use super::GapClass::{Blind, Fact, Sampled, Tested};
     use super::GapKind::{
-        EarlyCrash, FinallyPrevented, NoFaults, NodeNeverServed, SparseWrites, UnflushedAssertions,
+        EarlyCrash, FinallyPrevented, NoFaults, NodeNeverServed, SparseWrites, UnevaluatedAlways,
+        UnflushedAssertions,
     };
 
     #[test]
@@ -254,6 +262,7 @@ mod tests {
             (NodeNeverServed, [Tested, Blind, Sampled, Blind, Sampled]),
             (UnflushedAssertions, [Tested, Blind, Blind, Blind, Sampled]),
             (FinallyPrevented, [Tested, Sampled, Sampled, Blind, Sampled]),
+            (UnevaluatedAlways, [Tested, Blind, Tested, Blind, Tested]),
             (EarlyCrash, [Tested, Blind, Blind, Blind, Blind]),
             (SparseWrites, [Tested, Sampled, Sampled, Sampled, Sampled]),
             (NoFaults, [Tested, Fact, Fact, Fact, Fact]),

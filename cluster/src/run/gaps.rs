@@ -52,10 +52,16 @@ impl ProgramRun {
     }
 
     fn add_gaps_of_assertions(&self, gaps: &mut RunGaps) {
+        let has_client = self.cluster.machines.iter().any(|role| role.is_client());
         let has_check = self.cluster.model.is_some()
             || self.assertions.can_fail
+            || self.assertions.has_declared_unreachable && has_client
             || self.cluster.machines.contains(&GuestRole::Final);
         gaps.decide(!has_check, GapKind::NoWorkload);
+        for name in &self.assertions.always {
+            let is_evaluated = self.assertions.points[name];
+            gaps.decide(!is_evaluated, GapKind::UnevaluatedAlways.of(name));
+        }
         for guest in &self.guests {
             // A kill may meet a program that flushes each line just before its first one.
             let gap = GapKind::UnflushedAssertions.of(guest.role);

@@ -116,6 +116,38 @@ fn a_file_without_a_model_proves_nothing_without_assertions() {
     }
 }
 
+#[test]
+fn a_declaration_alone_checks_nothing() {
+    let shell = require!(toy());
+    let declared = always(true).replace(r#""hit":true"#, r#""hit":false"#);
+    let unreachable = (declared.replace("always", "reachability"))
+        .replace(r#""must_hit":true"#, r#""must_hit":false"#);
+    let started = always(true)
+        .replace("always", "sometimes")
+        .replace("holds", "starts");
+    let server = |script: &str| without_model(&format!("{script}; {started}; sleep 100"));
+    let client = "[[client]]\ncommand = ['sleep', '100']";
+    shell.replays(
+        &server(&unreachable),
+        KILL,
+        3,
+        &["blind the file has no `model`"],
+    );
+    shell.replays(&(server(&unreachable) + client), KILL, 0, &[]);
+
+    let other = always(true).replace("holds", "is another");
+    let gap = "holds` was declared, but not evaluated";
+    shell.replays(&server(&format!("{declared}; {other}")), KILL, 3, &[gap]);
+    shell.replays(
+        &server(&format!("{declared}; {}", always(true))),
+        KILL,
+        0,
+        &[],
+    );
+    let optional = declared.replace(r#""must_hit":true"#, r#""must_hit":false"#);
+    shell.replays(&server(&format!("{optional}; {other}")), KILL, 0, &[]);
+}
+
 /// The SDKs for Go and Java do that, and write nothing if it fails.
 #[test]
 fn the_file_for_assertions_can_be_truncated() {
