@@ -18,6 +18,9 @@ const SAME_ID_EVERY: u64 = 3;
 const SKIPPED_IDS_MAX: u64 = 20;
 /// The IDs wrap around here, well below the smallest usual `pid_max`.
 const FIRST_ID_MAX: u64 = 20_000;
+/// A container has process IDs of its own, which begin anew at each start. The program follows the init
+/// process and the threads of the runtime, as with `docker run --init`.
+pub const CONTAINER_PROGRAM_ID: u64 = 7;
 
 pub struct Boot {
     /// When the monotonic clock was at zero.
@@ -54,7 +57,7 @@ impl Boot {
         }
     }
 
-    /// The ID for a start of the program. Without a reboot, it lies above all that were in use.
+    /// The ID for a start of a program without an image. Without a reboot, it lies above all that were in use.
     pub fn draw_program_id(&mut self, rng: &mut SimRng) -> u64 {
         if self.highest_id > 0 {
             let is_wrapping = self.highest_id > FIRST_ID_MAX;

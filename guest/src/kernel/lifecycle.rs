@@ -11,6 +11,7 @@ use afterimage_disk::disk::SimFs;
 
 use super::faults::FAULTS;
 use super::{Kernel, Process, Stall, State, System, Thread, Wait, calls};
+use crate::boot::CONTAINER_PROGRAM_ID;
 use crate::data_dir::DataDir;
 use crate::identity::Identity;
 use crate::interface::{Event, GuestError, Program, Stream};
@@ -43,7 +44,10 @@ impl System {
         program: &Program,
         disk: &SimFs,
     ) -> Result<System, GuestError> {
-        let id = hardware.boot.draw_program_id(&mut hardware.rng);
+        let id = match program.container {
+            Some(_) => CONTAINER_PROGRAM_ID,
+            None => hardware.boot.draw_program_id(&mut hardware.rng),
+        };
         let filter = calls::filter(program.container.is_some());
         let sandbox = Sandbox::new(&hardware.setup, program, &mut hardware.changes, id, &filter)?;
         if let Some(sites) = &mut hardware.sites {

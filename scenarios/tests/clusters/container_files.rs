@@ -95,6 +95,18 @@ fn a_kill_keeps_the_files_of_a_container_but_not_its_shm() {
 }
 
 #[test]
+fn a_stale_pid_file_names_the_restarted_program_only_in_a_container() {
+    let shell = require!(with_base_image());
+    let guard = "if kill -0 $(cat /data/pid); then exit 1; fi; echo $$ >/data/pid";
+    let expected = ["has exited by itself", "does not start again"];
+    let text = shell.replays(&file(&node("base", guard)), KILL, 1, &[]);
+    assert!(expected.iter().any(|words| text.contains(words)), "{text}");
+    let guarded = format!("'{guard}; exec ./toy server'");
+    let plain = cluster_file("register", 1, "").replace(r#"["./toy", "server"]"#, &guarded);
+    shell.replays(&plain, KILL, 0, &[]);
+}
+
+#[test]
 fn a_segment_of_shared_memory_outlasts_a_kill_except_in_a_container() {
     let shell = require!(with_base_image());
     shell.put(
