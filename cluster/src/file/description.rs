@@ -133,6 +133,11 @@ impl ClusterFile {
         own.chain(&self.runbook_commands).chain(health)
     }
 
+    /// Whether one of its `variables` has its value from the user's environment.
+    pub fn uses_environment(&self) -> bool {
+        self.variables.uses_environment
+    }
+
     /// The variables and the arguments of each command, for a user who must agree to run them.
     pub fn command_lines(&self) -> Vec<Vec<String>> {
         let mut commands = Vec::from_iter(self.all_commands());

@@ -30,6 +30,8 @@ pub struct VariableValues {
     by_reference: Vec<(String, String)>,
     /// Each line of a value with its reference, the longest first.
     masks: Vec<(String, String)>,
+    /// A value comes from the user's environment, directly or through a file, so no file's mode guards it.
+    pub uses_environment: bool,
 }
 
 impl fmt::Debug for VariableValues {
@@ -46,6 +48,18 @@ impl VariableSources {
 
     /// `dir` is the directory of the cluster file, and `env` has the user's variables.
     pub fn read(
+        &self,
+        dir: &Path,
+        env: BTreeMap<String, String>,
+    ) -> Result<VariableValues, String> {
+        let mut values = self.read_with(dir, env)?;
+        let of_files = self.read_with(dir, BTreeMap::new());
+        values.uses_environment =
+            !of_files.is_ok_and(|of_files| of_files.by_reference == values.by_reference);
+        Ok(values)
+    }
+
+    fn read_with(
         &self,
         dir: &Path,
         env: BTreeMap<String, String>,

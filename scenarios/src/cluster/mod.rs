@@ -85,6 +85,9 @@ fn build(
     {
         out::privacy::note_source(&source);
     }
+    if parsed.uses_environment() {
+        out::privacy::note_secret();
+    }
     let note = |line: &str| out::note(&safe_line(line));
     let cluster = Cluster::new(
         &name,

@@ -51,8 +51,9 @@ pub fn note_source(path: &Path) {
     }
 }
 
-/// The outputs may quote any file that the user's commands can read.
-pub fn note_commands() {
+/// The outputs may hold something that only this user knows: the value of a variable, or any file
+/// that the user's commands can read.
+pub fn note_secret() {
     barriers().insert(Barrier::Mode);
 }
 

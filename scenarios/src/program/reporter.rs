@@ -34,7 +34,7 @@ pub(super) struct Outputs {
 
 impl Outputs {
     pub fn open(args: &SearchArgs) -> Result<Self, Error> {
-        privacy::note_commands();
+        privacy::note_secret();
         // The default is made only when needed, so that a test can run in a read-only directory.
         if args.out != Path::new(DEFAULT_DIR) {
             files::prepare_dir(&args.out)?;

@@ -14,14 +14,20 @@ fn the_files_of_a_failure_are_private_only_if_a_source_is() {
         &format!("faults = ['power-cut']\n{variables}{file}"),
     );
     shell.put("unrelated", "");
-    shell.put(".env", "KEY=abc\n");
-    for (private, mode) in [("unrelated", "644"), (".env", "600"), ("toy.toml", "600")] {
+    shell.put(".env", "KEY=abc${SUFFIX:-}\n");
+    for (private, variable, mode) in [
+        ("unrelated", "UNRELATED", "644"),
+        (".env", "UNRELATED", "600"),
+        ("toy.toml", "UNRELATED", "600"),
+        ("unrelated", "KEY", "600"),
+        ("unrelated", "SUFFIX", "600"),
+    ] {
         let script = format!(
             "umask 022; chmod 644 .env toy.toml; chmod 600 {private}; rm -rf out; mkdir out
-             afterimage cluster toy.toml --no-shrink --jobs 1 --out out --json out/a.json"
+             {variable}=x afterimage cluster toy.toml --no-shrink --jobs 1 --out out --json out/a.json"
         );
         shell.sh(&script, 1);
         let modes = shell.sh("stat -c %a out/*.toml out/*.html out/a.json | sort -u", 0);
-        assert_eq!(modes.trim(), mode, "{private}");
+        assert_eq!(modes.trim(), mode, "{private}, {variable}");
     }
 }
