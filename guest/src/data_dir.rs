@@ -24,7 +24,7 @@ use rustix::fs::{SeekFrom, seek};
 use rustix::io::Errno;
 
 use crate::interface::GuestError;
-pub use maps::{MappedFile, SMALL_MAPS_BYTES};
+pub use maps::{MappedFile, are_small};
 pub use store_watch::MappedPage;
 use store_watch::{StoreWatch, WatchEnd};
 

@@ -155,6 +155,8 @@ pub enum Event {
     Refused(String),
     /// A sync has saved mapped pages of an earlier, failed sync, which the program may not have stored again.
     UnwatchedStores,
+    /// The writable maps are too large to be followed between syncs. A machine reports that once.
+    LargeMaps,
     /// A system call and its result, as text.
     Call(String),
 }

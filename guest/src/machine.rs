@@ -39,6 +39,7 @@ pub struct Hardware {
     pub assertion_files: AssertionFiles,
     pub events: Vec<Event>,
     pub refused: BTreeSet<String>,
+    pub has_had_large_maps: bool,
     pub digest: u64,
     pub turns: Turns,
     /// The threads that a stall has delayed, until the simulator asks for them.
@@ -74,6 +75,7 @@ impl Machine {
             assertion_files: AssertionFiles::default(),
             events: Vec::new(),
             refused: BTreeSet::new(),
+            has_had_large_maps: false,
             digest: 0,
             turns: Turns::default(),
             stalled: VecDeque::new(),

@@ -154,11 +154,7 @@ fn the_user_is_told_if_writable_maps_are_too_large_to_follow() {
     for (case, is_told) in [("large_writable_map", true), ("large_read_only_map", false)] {
         let mut node = healthy_node();
         node.output(&program(&binary, &[case]));
-        assert_eq!(
-            node.refused.concat().contains("256 KiB of mapped data"),
-            is_told,
-            "{case}"
-        );
+        assert_eq!(node.has_large_maps, is_told, "{case}");
     }
 }
 

@@ -131,6 +131,7 @@ pub struct Node {
     pub stderr: Vec<String>,
     pub refused: Vec<String>,
     pub has_unwatched_stores: bool,
+    pub has_large_maps: bool,
     pub exit: Option<ExitStatus>,
 }
 
@@ -150,6 +151,7 @@ impl Node {
             stderr: Vec::new(),
             refused: Vec::new(),
             has_unwatched_stores: false,
+            has_large_maps: false,
             exit: None,
         }
     }
@@ -179,6 +181,7 @@ impl Node {
                 Event::CaughtCrash(_, signal) => self.stderr.push(format!("caught {signal}")),
                 Event::Refused(name) => self.refused.push(name),
                 Event::UnwatchedStores => self.has_unwatched_stores = true,
+                Event::LargeMaps => self.has_large_maps = true,
                 Event::Diagnostic(_) => {}
             }
         }

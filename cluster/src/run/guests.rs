@@ -381,6 +381,9 @@ impl ProgramRun {
                 self.guest(id).log.refused_calls.insert(name);
             }
             (Event::UnwatchedStores, role) => self.gaps.open(GapKind::UnwatchedStores.of(role)),
+            (Event::LargeMaps, role) => {
+                self.gaps.open_if(role.is_node(), GapKind::LargeMaps);
+            }
             (Event::Call(call), _) => {
                 self.trace_program(id, LineKind::Log, "call", || excerpt(&call, LINE_CHARS_MAX));
             }

@@ -15,7 +15,14 @@ use super::{DataDir, PAGE, WatchEnd, changes, real_pages};
 use crate::tracee::Tracee;
 
 /// Finding the stores into a map means comparing the whole file.
-pub const SMALL_MAPS_BYTES: u64 = 256 << 10;
+const SMALL_MAPS_BYTES: u64 = 256 << 10;
+
+/// Whether the files that have been mapped writable can be compared at each event.
+pub fn are_small<'a>(all: impl Iterator<Item = &'a MappedFile>) -> io::Result<bool> {
+    let writable = all.filter(|mapped| mapped.was_writable);
+    let sizes = writable.map(|mapped| Ok(mapped.real.metadata()?.blocks() * 512));
+    Ok(sizes.sum::<io::Result<u64>>()? <= SMALL_MAPS_BYTES)
+}
 
 /// A file that has had a shared map through a writable descriptor.
 pub struct MappedFile {
@@ -67,9 +74,7 @@ impl DataDir {
     /// Keeps the simulated disk up to date between syncs. Returns false if the maps are too large for
     /// that.
     pub fn write_back_small_maps(&mut self) -> io::Result<bool> {
-        let writable = self.mapped.values().filter(|mapped| mapped.was_writable);
-        let sizes = writable.map(|mapped| Ok(mapped.real.metadata()?.blocks() * 512));
-        if sizes.sum::<io::Result<u64>>()? > SMALL_MAPS_BYTES {
+        if !are_small(self.mapped.values())? {
             return Ok(false);
         }
         self.try_write_back().map(|()| true)

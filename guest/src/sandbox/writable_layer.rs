@@ -21,7 +21,7 @@ use afterimage_disk::fs::{File, FileExt, Fs, SyncMode};
 use afterimage_disk::rng::hash;
 
 use super::tree::{read_entry, read_tree};
-use crate::data_dir::MappedFile;
+use crate::data_dir::{MappedFile, are_small};
 use crate::interface::{Container, GuestError, Layer, LayerEntry, LayerLosses};
 
 /// One `keep=` names the effects of both disks of a node, so this disk's incarnations count from here.
@@ -350,7 +350,7 @@ impl WritableLayers {
     }
 
     /// `name` is the device and the inode that `/proc` shows for the map.
-    pub fn add_map(&mut self, name: String, new: MappedFile) -> io::Result<()> {
+    pub fn add_map(&mut self, name: String, mut new: MappedFile) -> io::Result<()> {
         let mapped = &mut self.running.as_mut().expect("a container runs").mapped;
         // The tracer's descriptor would keep a deleted file in memory.
         let is_deleted = |_: &String, mapped: &mut MappedFile| {
@@ -359,6 +359,7 @@ impl WritableLayers {
         for (_, mut deleted) in mapped.extract_if(.., is_deleted) {
             deleted.write_back(&self.disk)?;
         }
+        new.was_writable |= mapped.get(&name).is_some_and(|old| old.was_writable);
         mapped.insert(name, new);
         Ok(())
     }
@@ -369,6 +370,18 @@ impl WritableLayers {
             Some(file) => self.sync(&file, SyncMode::Data, Some(bytes)),
             None => Ok(()),
         }
+    }
+
+    /// Keeps the disk up to date between syncs. Returns false if the maps are too large for that.
+    pub fn write_back_small_maps(&mut self) -> io::Result<bool> {
+        let Some(Running { mapped, .. }) = &mut self.running else {
+            return Ok(true);
+        };
+        let is_small = are_small(mapped.values())?;
+        for mapped in (mapped.values_mut()).filter(|mapped| is_small && mapped.was_writable) {
+            mapped.write_back(&self.disk)?;
+        }
+        Ok(is_small)
     }
 
     /// Writes the stores into the maps of one file, or of all, to the disk.

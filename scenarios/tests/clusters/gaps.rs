@@ -153,6 +153,25 @@ fn a_repeated_sync_of_a_page_that_was_unmapped_is_blind() {
 }
 
 #[test]
+fn a_map_that_is_too_large_to_follow_is_a_sampled_gap() {
+    let shell = require!(toy());
+    let script = "import mmap, sys, time\nfile = open('/data/mapped', 'w+b', 0)\n\
+                  file.write(b'x' * int(sys.argv[1]))\nkept = mmap.mmap(file.fileno(), 0)\ntime.sleep(99)";
+    shell.put("maps.py", script);
+    for (bytes, is_gap) in [(300_000, true), (3000, false)] {
+        let command = format!("'/usr/bin/python3 maps.py {bytes} & exec ./toy server'");
+        let file = cluster_file("set", 1, "").replace(r#"["./toy", "server"]"#, &command);
+        let text = shell.replays(&file, KILL, 0, &[]);
+        assert_eq!(
+            text.contains("sampled   a node has mapped"),
+            is_gap,
+            "{text}"
+        );
+        assert!(!text.contains("refused"), "{text}");
+    }
+}
+
+#[test]
 fn a_worker_that_crashes_before_the_first_success_is_a_blind_gap() {
     let shell = require!(toy());
     let with_worker = |worker: &str| {

@@ -229,7 +229,8 @@ impl Kernel<'_> {
         let real = reader_of(&self.opened(descriptor)?)?;
         let address = self.real(call.number, call.args)?;
         if let Some(map) = shared_maps(self.tracee(), address.cast_unsigned(), 1)?.pop() {
-            let mapped = MappedFile::new(file, real);
+            let mut mapped = MappedFile::new(file, real);
+            mapped.was_writable = call.args[2] as c_int & PROT_WRITE != 0;
             self.layers().add_map(map.file, mapped)?;
         }
         Ok(State::Returns(address))

@@ -1,7 +1,7 @@
 //! Shared memory maps of the files in the data directory.
 
 use std::os::unix::fs::MetadataExt;
-use std::{fs, io};
+use std::{fs, io, mem};
 
 use afterimage_disk::__private::pages_of_failed_syncs;
 use afterimage_disk::fs::SyncMode;
@@ -10,9 +10,8 @@ use libc::*;
 use rustix::io::Errno;
 
 use super::{Handled, SUCCESS, require};
-use crate::data_dir::{
-    MappedFile, MappedPage, PAGE, SMALL_MAPS_BYTES, open_whatever_the_mode, own_path,
-};
+use crate::data_dir::{MappedFile, MappedPage, PAGE, open_whatever_the_mode, own_path};
+use crate::interface::Event;
 use crate::kernel::{Kernel, State, System};
 use crate::tracee::Tracee;
 
@@ -129,11 +128,10 @@ impl Kernel<'_> {
 
     /// Tells the user if the stores into maps reach the simulated disk only at syncs.
     pub(in crate::kernel) fn write_back_small_maps(&mut self) -> io::Result<()> {
-        if !self.system.data.write_back_small_maps()? {
-            let limit_kib = SMALL_MAPS_BYTES >> 10;
-            self.report_refusal(&format!(
-                "write-back between syncs for more than {limit_kib} KiB of mapped data"
-            ));
+        let has_followed = self.system.data.write_back_small_maps()?
+            & self.hardware.changes.layers.write_back_small_maps()?;
+        if !has_followed && !mem::replace(&mut self.hardware.has_had_large_maps, true) {
+            self.hardware.events.push(Event::LargeMaps);
         }
         Ok(())
     }
