@@ -24,6 +24,7 @@ use crate::resume::Resume;
 const SOUND_MAX: usize = 10_000;
 
 const UNPROTECTED: &str = "checks and restarts could change your real files (--no-sandbox)";
+const WITH_NETWORK: &str = "checks and restarts could reach real servers (--allow-network)";
 
 /// [`search`], without the report.
 pub fn explore(
@@ -154,6 +155,10 @@ pub fn search_from<'a>(
     report
         .notes
         .extend(is_unprotected.then(|| UNPROTECTED.to_owned()));
+    let has_network = checking.sandbox.allows_network && runs_commands;
+    report
+        .notes
+        .extend(has_network.then(|| WITH_NETWORK.to_owned()));
     report.notes.extend(earlier.note());
     Ok(TestResult {
         resume: outcome

@@ -12,6 +12,8 @@ use rustix::net::{
     SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
 };
 
+use crate::tracee::filter::UNHELD_SEND;
+
 /// Sends the file along with its inode `number`.
 pub fn send(socket: impl AsFd, number: u64, file: impl AsFd) -> io::Result<()> {
     let files = [file.as_fd()];
@@ -23,7 +25,7 @@ pub fn send(socket: impl AsFd, number: u64, file: impl AsFd) -> io::Result<()> {
         socket,
         &[IoSlice::new(&number)],
         &mut control,
-        SendFlags::empty(),
+        SendFlags::from_bits_retain(UNHELD_SEND as u32),
     )?;
     Ok(())
 }

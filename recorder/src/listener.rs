@@ -77,6 +77,9 @@ impl Listener {
         let calls = [ALWAYS, STATFS, OPENS, LOCKS].concat();
         other.extend(calls.into_iter().map(native));
         other.extend(other_changes());
+        if outside.sandbox.is_some() {
+            other.extend(contacts());
+        }
         if outside.may_refuse() {
             other.extend(BLINDING.map(|(arch, number)| (arch, number, Only::Always)));
         }
@@ -182,6 +185,10 @@ fn other_changes() -> impl Iterator<Item = Hold> {
     changes.chain(ioctls).map(native)
 }
 
+fn contacts() -> impl Iterator<Item = Hold> {
+    crate::tracee::filter::CONTACTS.iter().copied().map(native)
+}
+
 fn holds_of_job(sandbox: &Sandbox) -> Vec<Hold> {
     let lookups = LOOKUPS.iter().filter(|_| sandbox.inputs.is_some());
     let opens = ALWAYS
@@ -190,7 +197,7 @@ fn holds_of_job(sandbox: &Sandbox) -> Vec<Hold> {
         .chain(lookups)
         .copied()
         .map(native);
-    opens.chain(other_changes()).collect()
+    opens.chain(other_changes()).chain(contacts()).collect()
 }
 
 fn start_restarter(program: Option<Pid>, holds: Vec<Hold>) -> Option<Restarter> {

@@ -5,11 +5,18 @@
 //! like one that has lost data, and Landlock does not cover modes, owners and times. So the listener
 //! or the tracer shows each change to [`Sandbox::answer`] first, which applies the same rules and
 //! keeps the path of a refused one. A run with a [`Refusal`] has no verdict.
+//!
+//! The same look at each call keeps a run from other programs: see `network` and `signals`.
 
 #![allow(clippy::disallowed_methods)] // Real programs, real files.
 
 mod landlock;
+mod network;
+mod processes;
 mod shared_temp;
+mod signals;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -31,6 +38,8 @@ use crate::tracee::{Call, Caller};
 use crate::{lock, seccomp};
 use landlock::Grant;
 pub use landlock::{Rules, Ruleset};
+use network::{Denial, Network};
+use processes::Processes;
 use shared_temp::SharedTemp;
 
 /// The devices that keep nothing of what is written to them, and terminals.
@@ -60,6 +69,8 @@ const OPTIONAL_CACHES: [&str; 4] = [
 pub struct SandboxOptions {
     /// Real files and directories that may be changed.
     pub writable: Vec<PathBuf>,
+    /// Any server may be reached.
+    pub allows_network: bool,
     pub is_off: bool,
     /// The tested directory is the home already, so `--home` is no remedy.
     pub has_home: bool,
@@ -86,15 +97,33 @@ pub enum SandboxError {
     Io(#[from] io::Error),
 }
 
-/// The real files that a run has tried to change.
+/// The real files that a run has tried to change, and the addresses that it has tried to reach.
 #[derive(Debug, Clone)]
 pub struct Refusal {
     paths: BTreeSet<PathBuf>,
     is_in_home: bool,
+    addresses: BTreeSet<String>,
 }
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(first) = self.addresses.first() {
+            let more = if self.addresses.len() > 1 {
+                " and more"
+            } else {
+                ""
+            };
+            write!(
+                f,
+                "tried to reach {first}{more}, but only the servers that it starts itself are within \
+                 reach. Have it start its own on a free address, or let it send simulated damage to \
+                 real servers with --allow-network"
+            )?;
+            if self.paths.is_empty() {
+                return Ok(());
+            }
+            f.write_str(". It also ")?;
+        }
         let paths = named(self.paths.iter().map(|path| path.display()));
         let home = if self.is_in_home {
             "give it a home on the tested disk with --home, "
@@ -137,6 +166,9 @@ pub struct Sandbox {
     user: Option<UserPlaces>,
     mount: Mutex<Option<OwnMount>>,
     refused: Mutex<BTreeSet<PathBuf>>,
+    allows_network: bool,
+    refused_addresses: Mutex<BTreeSet<String>>,
+    processes: Processes,
 }
 
 /// What becomes of a change.
@@ -213,6 +245,9 @@ impl SandboxOptions {
             user: (!self.has_home).then_some(user),
             mount: Mutex::default(),
             refused: Mutex::default(),
+            allows_network: self.allows_network,
+            refused_addresses: Mutex::default(),
+            processes: Processes::default(),
         })))
     }
 }
@@ -249,12 +284,17 @@ impl Sandbox {
         *lock(&self.mount) = Some(mount);
     }
 
-    /// The changes that were refused so far, if there were any.
+    /// What was refused so far, if anything was.
     pub fn refusal(&self) -> Option<Refusal> {
         let paths = lock(&self.refused).clone();
         let is_in_home =
             (self.user.as_ref()).is_some_and(|user| paths.iter().any(|path| user.is_in_home(path)));
-        (!paths.is_empty()).then_some(Refusal { paths, is_in_home })
+        let addresses = lock(&self.refused_addresses).clone();
+        (!paths.is_empty() || !addresses.is_empty()).then_some(Refusal {
+            paths,
+            is_in_home,
+            addresses,
+        })
     }
 
     /// The result of a call that must not run. An error is its negated number.
@@ -271,6 +311,37 @@ impl Sandbox {
             };
             follow_switch(call, dir, right);
         }
+        self.processes.note(caller.thread);
+        signals::answer(&self.processes, caller, call)
+            .or_else(|| self.answer_change(caller, call))
+            .or_else(|| self.answer_socket(caller, call))
+    }
+
+    fn answer_socket(&self, caller: &Caller, call: Call) -> Option<i64> {
+        if self.allows_network {
+            return None;
+        }
+        let network = Network {
+            caller,
+            processes: &self.processes,
+            read_link: &|path| self.read_link(caller, path),
+            is_own_file: &|path| {
+                self.own.iter().any(|dir| path.starts_with(dir))
+                    || self.shared.permits(path, Change::Modify)
+            },
+        };
+        let errno = match network.check(call).err()? {
+            Denial::Fails(errno) => errno,
+            Denial::Refused(address) => {
+                lock(&self.refused_addresses).insert(address);
+                // Few clients try again after this error.
+                libc::EACCES
+            }
+        };
+        Some(-i64::from(errno))
+    }
+
+    fn answer_change(&self, caller: &Caller, call: Call) -> Option<i64> {
         let mut refused = Vec::new();
         for (path, change) in changes(caller, call, &|path| self.read_link(caller, path)) {
             match self.ruling(&path, change) {

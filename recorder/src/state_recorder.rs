@@ -65,7 +65,8 @@ impl<'a, 'c> StateRecorder<'a, 'c> {
             let Some(parent) = runner.parent().map_err(Trouble::Play)? else {
                 return Ok(None);
             };
-            tracing = Some(scratch.attach(parent).map_err(Trouble::Play)?);
+            let sandbox = runner.sandbox().cloned();
+            tracing = Some(scratch.attach(parent, sandbox).map_err(Trouble::Play)?);
         }
         Ok(Some(StateRecorder {
             program,

@@ -10,7 +10,7 @@ mod namespaces;
 mod reaper;
 
 use std::collections::BTreeMap;
-use std::ffi::{OsStr, OsString};
+use std::ffi::{CStr, OsStr, OsString};
 use std::fs::File;
 use std::io::{self, IoSlice, Read};
 use std::mem::MaybeUninit;
@@ -36,6 +36,9 @@ use crate::sys::{checked, close_others, is_readable_before, now};
 use crate::{handover, lock};
 pub(super) use namespaces::Namespaces;
 use reaper::Reaper;
+
+/// The name of a supervisor's processes, by which the sandbox finds where a run ends.
+pub const NAME: &CStr = c"check-parent";
 
 /// How often the wait for a program asks whether to stop it.
 const STOP_INTERVAL: Duration = Duration::from_millis(50);
@@ -111,6 +114,7 @@ impl Supervisor {
         // uses no other inherited descriptor, and exits without dropping anything.
         unsafe {
             command.pre_exec(move || {
+                rustix::thread::set_name(NAME)?;
                 let program @ 1.. = checked(libc::fork())? else {
                     return Ok(());
                 };

@@ -219,8 +219,15 @@ impl Test {
         self
     }
 
+    /// Lets checks, restarts and runs with faults reach any server, which may then get simulated
+    /// damage. Otherwise they reach only the servers that they start themselves.
+    pub fn allow_network(mut self) -> Self {
+        self.checking.sandbox.allows_network = true;
+        self
+    }
+
     /// Runs checks, restarts and runs with faults unprotected, as a kernel without Landlock requires.
-    /// They may then write simulated damage into any of your files.
+    /// They may then pass simulated damage to any of your files and servers, and signal your processes.
     pub fn no_sandbox(mut self) -> Self {
         self.checking.sandbox.is_off = true;
         self

@@ -36,6 +36,7 @@ use crate::capture::{Changes, Show, owner};
 use crate::mount::MountPoint;
 use crate::outside::Outside;
 use crate::recording::Detail;
+use crate::sandbox::Sandbox;
 use crate::scratch::remove_tree;
 use crate::seccomp::NO_SECCOMP;
 use crate::sys::variable;
@@ -130,15 +131,16 @@ impl Scratch {
 
     /// Records what the future children of a running process do. They stop at every system call,
     /// because it is too late for a filter.
-    pub fn attach(&self, process: Pid) -> io::Result<Tracing> {
+    pub fn attach(&self, process: Pid, sandbox: Option<Arc<Sandbox>>) -> io::Result<Tracing> {
         let (shared, (seized, result)) = (self.shared.clone(), std::sync::mpsc::channel());
         let thread = spawn(move || {
             // The receiver waits for this. Without a tracee, `follow` returns at once.
             let _ = seized.send(seize(process));
-            Tracer::new(
+            let mut tracer = Tracer::new(
                 shared, /* has_filter */ false, /* with_reads */ false,
-            )
-            .follow()
+            );
+            tracer.sandbox = sandbox;
+            tracer.follow()
         })?;
         result.recv().map_err(io::Error::other)??;
         Ok(Tracing {

@@ -16,6 +16,7 @@ mod isolation;
 mod kills;
 mod later_saves;
 mod memory;
+mod network;
 mod observe;
 mod old_or_new;
 mod originals;
@@ -29,6 +30,7 @@ mod resume;
 mod sandbox;
 mod servers;
 mod shell;
+mod signals;
 mod tmpdir;
 mod verdicts;
 

@@ -71,6 +71,29 @@ pub const LOCKS: &[(c_long, Only)] = &[
     (libc::SYS_fcntl, Only::Is(1, libc::F_OFD_SETLKW)),
 ];
 
+/// A flag of `sendmsg` that Linux ignores. A process that has just installed a filter passes the
+/// filter's listener on with it, because nobody could answer that call yet.
+pub const UNHELD_SEND: c_int = libc::MSG_SYN;
+/// The mark of [`crate::sys::kill_unheld`].
+pub(crate) const UNHELD_KILL: u32 = 0x6b69_6c6c;
+
+/// The calls that reach a socket or a process. `send` is a `sendto` without an address. The address
+/// of a `sendmsg` is in memory, where a filter can't look.
+pub const CONTACTS: &[(c_long, Only)] = &[
+    (libc::SYS_connect, Only::Always),
+    (libc::SYS_listen, Only::Always),
+    (libc::SYS_sendto, Only::Above(5, 0)),
+    (libc::SYS_sendmsg, Only::NoneOf(2, UNHELD_SEND)),
+    (libc::SYS_sendmmsg, Only::Always),
+    (libc::SYS_kill, Only::Unmarked(UNHELD_KILL)),
+    (libc::SYS_tkill, Only::Always),
+    (libc::SYS_tgkill, Only::Always),
+    (libc::SYS_rt_sigqueueinfo, Only::Always),
+    (libc::SYS_rt_tgsigqueueinfo, Only::Always),
+    (libc::SYS_pidfd_open, Only::Always),
+    (libc::SYS_pidfd_send_signal, Only::Always),
+];
+
 const MAPS: &[(c_long, Only)] = &[
     (libc::SYS_mmap, Only::AnyOf(3, libc::MAP_SHARED)),
     (libc::SYS_mprotect, Only::AnyOf(2, libc::PROT_WRITE)),
@@ -81,7 +104,12 @@ fn calls(with_reads: bool) -> impl Iterator<Item = (c_long, Only)> {
     let reads = if with_reads { READS } else { &[] };
     let always = [CHANGES, OUTSIDE_CHANGES, OLD_CHANGES, reads].into_iter();
     let always = always.flatten().map(|number| (*number, Only::Always));
-    always.chain(OPENS.iter().chain(MAPS).chain(LOCKS).copied())
+    always.chain(
+        [OPENS, MAPS, LOCKS, CONTACTS]
+            .into_iter()
+            .flatten()
+            .copied(),
+    )
 }
 
 /// What the filter decides, for a process that has none.

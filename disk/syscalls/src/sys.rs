@@ -12,6 +12,14 @@ pub fn checked<T: From<i8> + PartialEq>(result: T) -> io::Result<T> {
     Ok(result)
 }
 
+/// A `kill` that no filter holds, so that it also works when the filter's listener has died. The
+/// kernel ignores the upper half of the argument, which has the mark. Does not allocate.
+pub fn kill_unheld(process: libc::pid_t, signal: libc::c_int) -> io::Result<()> {
+    let marked = u64::from(crate::filter::UNHELD_KILL) << 32 | u64::from(process as u32);
+    // SAFETY: no pointer is passed.
+    checked(unsafe { libc::syscall(libc::SYS_kill, marked, signal) }).map(drop)
+}
+
 /// Fills `to` from `address` in the process of `thread`. Returns whether all bytes were read.
 pub fn read_memory(thread: u32, address: u64, to: &mut [u8]) -> bool {
     let range = |iov_base, iov_len| libc::iovec { iov_base, iov_len };

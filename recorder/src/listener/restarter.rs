@@ -104,13 +104,19 @@ fn restart(thread: Pid, holds: &[Hold]) -> io::Result<()> {
     registers.with_result(result).set(thread)
 }
 
-/// A call may wait for a lock or for the reader of a FIFO, and programs end that wait with a signal.
+/// A call may wait for a lock or for a reader, and programs end that wait with a signal.
 fn may_wait(thread: Pid, call: Call) -> bool {
     let Call { number, args } = in_modern_form(call);
     let caller = Caller::new(thread.as_raw_pid() as u32);
     match number {
         libc::SYS_flock => args[1] as i32 & libc::LOCK_NB == 0,
         libc::SYS_fcntl => matches!(args[1] as i32, libc::F_SETLKW | libc::F_OFD_SETLKW),
+        libc::SYS_sendmsg | libc::SYS_sendmmsg => {
+            let flags = args[if number == libc::SYS_sendmsg { 2 } else { 3 }] as i32;
+            let socket = caller.opened(args[0]);
+            flags & libc::MSG_DONTWAIT == 0
+                && socket.is_some_and(|socket| socket.flags & libc::O_NONBLOCK == 0)
+        }
         libc::SYS_openat | libc::SYS_openat2 => caller.path(args[0], args[1]).is_some_and(|path| {
             let found = statx(CWD, path, AtFlags::STATX_DONT_SYNC, StatxFlags::TYPE);
             found.is_ok_and(|it| FileType::from_raw_mode(it.stx_mode.into()).is_fifo())

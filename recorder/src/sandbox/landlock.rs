@@ -1,4 +1,5 @@
-//! Landlock, with which the kernel refuses a process every write outside of some paths.
+//! Landlock, with which the kernel refuses a process every write outside of some paths, and since
+//! Linux 6.12 every signal to a process that is not under the same rules.
 //!
 //! The rules are applied between `fork` and `exec`, in the namespaces of the command, so only
 //! [`Rules::new`] and [`Rules::allow`] allocate.
@@ -23,10 +24,20 @@ const WRITE_FILE: u64 = 1 << 1;
 /// `REMOVE_DIR`, `REMOVE_FILE`, the seven `MAKE_*`, and `REFER`.
 const CHANGE_ENTRIES: u64 = (1 << 14) - (1 << 4);
 const TRUNCATE: u64 = 1 << 14;
+const SCOPE_SIGNAL: u64 = 1 << 1;
 
 /// The first version refuses every rename from one directory to another.
 const VERSION_MIN: i64 = 2;
 const VERSION_WITH_TRUNCATE: i64 = 3;
+const VERSION_WITH_SCOPES: i64 = 6;
+
+/// `struct landlock_ruleset_attr`. An older kernel accepts the fields that it lacks if they are zero.
+#[repr(C)]
+struct Attributes {
+    files: u64,
+    network: u64,
+    scopes: u64,
+}
 
 /// `struct landlock_path_beneath_attr`.
 #[repr(C, packed)]
@@ -47,6 +58,7 @@ pub enum Grant {
 pub struct Rules {
     /// The rights that are refused unless a rule grants them.
     handled: u64,
+    scopes: u64,
     paths: Vec<(CString, Grant)>,
 }
 
@@ -65,8 +77,10 @@ impl Rules {
         }
         let has_truncate = version >= VERSION_WITH_TRUNCATE;
         let truncate = if has_truncate { TRUNCATE } else { 0 };
+        let has_scopes = version >= VERSION_WITH_SCOPES;
         Ok(Rules {
             handled: WRITE_FILE | CHANGE_ENTRIES | truncate,
+            scopes: if has_scopes { SCOPE_SIGNAL } else { 0 },
             paths: Vec::new(),
         })
     }
@@ -79,11 +93,15 @@ impl Rules {
 
     /// Looks the paths up. A rule belongs to the file that it finds, and a missing path gets none.
     pub fn ruleset(&self) -> io::Result<Ruleset> {
-        let (create, handled) = (libc::SYS_landlock_create_ruleset, &raw const self.handled);
-        // SAFETY: the kernel reads only the first field of `struct landlock_ruleset_attr`, and the
-        // new descriptor has no other owner.
+        let attributes = Attributes {
+            files: self.handled,
+            network: 0,
+            scopes: self.scopes,
+        };
+        let (create, len) = (libc::SYS_landlock_create_ruleset, size_of::<Attributes>());
+        // SAFETY: the kernel reads only `attributes`, and the new descriptor has no other owner.
         let ruleset = unsafe {
-            let created = checked(libc::syscall(create, handled, size_of::<u64>(), 0_u32))?;
+            let created = checked(libc::syscall(create, &raw const attributes, len, 0_u32))?;
             OwnedFd::from_raw_fd(created as RawFd)
         };
         for (path, grant) in &self.paths {
@@ -131,6 +149,18 @@ mod tests {
     use afterimage_prerequisites::require;
 
     use super::*;
+
+    #[test]
+    fn the_kernel_permits_signals_only_within_the_rules() {
+        let rules = require!(Rules::new());
+        let has_scope = rules.scopes != 0;
+        let mut shell = Command::new("sh");
+        shell.args(["-c", "sh -c 'kill -0 $PPID' || exit 2; kill -0 $PPID"]);
+        // SAFETY: the closure only makes system calls.
+        unsafe { shell.pre_exec(move || rules.ruleset()?.enforce()) };
+        let status = shell.output().unwrap().status;
+        assert_eq!(status.code(), Some(has_scope.into()));
+    }
 
     /// No listener answers here, so each refusal is the kernel's own.
     #[test]

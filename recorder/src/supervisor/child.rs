@@ -91,7 +91,7 @@ unsafe fn outer(
     let namespaces = confinement.namespaces;
     // Signals from the terminal are for the search only.
     rustix::process::setpgid(None, None)?;
-    rustix::thread::set_name(c"check-parent")?;
+    rustix::thread::set_name(super::NAME)?;
     // SAFETY: by the contract, no owner of a descriptor runs again. `signal` gets no pointer.
     unsafe {
         close_private_files(socket)?;

@@ -9,10 +9,11 @@ use std::mem::{MaybeUninit, zeroed};
 use std::os::fd::{AsFd, FromRawFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 
+use afterimage_syscalls::sys::kill_unheld;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::fs::{Mode, OFlags, RawDir, open, openat};
 use rustix::net::{SendFlags, send};
-use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, wait};
+use rustix::process::{Pid, WaitOptions, getpid, wait};
 
 use super::Reply;
 use crate::sys::checked;
@@ -68,9 +69,8 @@ impl<'a> Reaper<'a> {
             let _ = poll(&mut ready, None);
             if !ready[1].revents().is_empty() {
                 // All at once, so that no process of a pipeline reacts to the end of another.
-                // SAFETY: no pointer is passed. The child is not reaped, so a group of this number
-                // is its own.
-                unsafe { libc::killpg(command, libc::SIGKILL) };
+                // The child is not reaped, so a group of this number is its own.
+                let _ = kill_unheld(-command, libc::SIGKILL);
                 break libc::SIGKILL;
             }
             self.forward_signals();
@@ -111,7 +111,8 @@ fn signals() -> io::Result<OwnedFd> {
 fn kill_all() {
     while !matches!(wait(WaitOptions::NOHANG), Err(rustix::io::Errno::CHILD)) {
         let mut has_killed = false;
-        let kill = |child| has_killed |= kill_process(child, Signal::KILL).is_ok();
+        let kill =
+            |child: Pid| has_killed |= kill_unheld(child.as_raw_pid(), libc::SIGKILL).is_ok();
         if each_child(getpid(), kill).is_err() || !has_killed || wait(WaitOptions::empty()).is_err()
         {
             return;

@@ -12,6 +12,7 @@ use super::effects::Start;
 use crate::capture::affinity::Affinity;
 use crate::capture::log;
 use crate::lock;
+use crate::sandbox::Sandbox;
 use crate::tracee::ptrace::{self, Registers, Stop, unless_gone};
 use crate::tracee::{Call, Caller, filter};
 
@@ -28,6 +29,8 @@ pub struct Tracer {
     held: VecDeque<(Pid, Call)>,
     is_killing: bool,
     pub affinity: Option<Arc<Affinity>>,
+    /// Gets the calls between two directories, which a check that keeps running may make.
+    pub sandbox: Option<Arc<Sandbox>>,
 }
 
 #[derive(Default)]
@@ -63,6 +66,7 @@ impl Tracer {
             held: VecDeque::new(),
             is_killing: false,
             affinity: None,
+            sandbox: None,
         }
     }
 
@@ -164,10 +168,16 @@ impl Tracer {
         }
         let shared = self.shared.clone();
         let mut current = lock(&shared.current);
+        let caller = &Caller::new(thread.as_raw_pid() as u32);
+        if (current.as_ref()).is_none_or(|(_, mirror)| mirror.outside.is_none())
+            && let Some(sandbox) = &self.sandbox
+            && let Some(result) = sandbox.answer(caller, call)
+        {
+            return self.answer(thread, result);
+        }
         let Some((dir, mirror)) = &mut *current else {
             return self.resume(thread, 0);
         };
-        let caller = &Caller::new(thread.as_raw_pid() as u32);
         let action = Decoder { caller, mirror }.decode(call);
         if caller.is_hidden.get() {
             mirror.fail(format!(
@@ -231,8 +241,10 @@ impl Tracer {
     }
 
     fn answer(&mut self, thread: Pid, result: i64) -> io::Result<()> {
+        // No address, descriptor or process. To `kill`, -1 would mean all processes.
+        const INVALID: u64 = !(1 << 31);
         let registers = Registers::of(thread)?;
-        let invalid = (0..4).fold(registers, |all, index| all.with_argument(index, u64::MAX));
+        let invalid = (0..4).fold(registers, |all, index| all.with_argument(index, INVALID));
         invalid.set(thread)?;
         self.thread(thread).call = Some(Running::Answered(Box::new(registers), result));
         self.resume(thread, 0)

@@ -45,7 +45,10 @@ const GROUPS_OF_TEST: OptionGroups = &[
         "Adjusting the check",
         "in-between allow-backups caches integrity known check-limit private-network",
     ),
-    ("Your real files", "allow-write no-sandbox"),
+    (
+        "Your real files and servers",
+        "allow-write allow-network no-sandbox",
+    ),
     ("What to try", "faults profile level depth no-later-saves"),
     (
         "Time and resources",
@@ -72,7 +75,10 @@ const GROUPS_OF_EXPLORE: OptionGroups = &[
         "faults no-later-saves disk trust-recording resume max-findings max-memory max-data \
          max-unsynced",
     ),
-    ("For a recording, your real files", "allow-write no-sandbox"),
+    (
+        "For a recording, your real files and servers",
+        "allow-write allow-network no-sandbox",
+    ),
     ("For a recording, the report", "verbose html"),
     ("For the engine's workloads", "mutant plain"),
 ];

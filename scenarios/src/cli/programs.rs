@@ -144,15 +144,19 @@ impl CrashCheckArgs {
     }
 }
 
-/// Which of the user's real files a test may change.
+/// Which of the user's real files a test may change, and whether it may reach real servers.
 #[derive(Debug, Args)]
 pub struct SandboxArgs {
     /// Let checks, restarts and runs with faults change this real file or directory, which holds no
     /// data to test; may be repeated. All other files outside of the tested directory are read-only for them
     #[arg(long, value_name = "PATH")]
     pub allow_write: Vec<PathBuf>,
+    /// Let checks, restarts and runs with faults reach any server, which may then get simulated
+    /// damage. Otherwise they reach only the servers that they start themselves
+    #[arg(long)]
+    pub allow_network: bool,
     /// Run checks, restarts and runs with faults unprotected, as a kernel without Landlock requires.
-    /// They may then write simulated damage into any of your files
+    /// They may then pass simulated damage to any of your files and servers, and signal your processes
     #[arg(long)]
     pub no_sandbox: bool,
 }

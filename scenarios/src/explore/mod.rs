@@ -61,6 +61,7 @@ fn recording_in(args: &ExploreArgs) -> Result<Option<&Path>, String> {
             ("--faults", args.search.io.faults.is_some()),
             ("--no-later-saves", args.search.no_later_saves),
             ("--allow-write", !args.search.sandbox.allow_write.is_empty()),
+            ("--allow-network", args.search.sandbox.allow_network),
             ("--no-sandbox", args.search.sandbox.no_sandbox),
             ("--resume", args.search.resume.is_some()),
             ("--allow-backups", args.search.rule.allow_backups),

@@ -180,7 +180,7 @@ fn record_program(runner: &Runner<'_>) -> Result<Result<BackedRecording, Unteste
     let recording = match runner.record() {
         Err(refused @ RecordError::Refused(_)) => {
             crate::out::print_error(&refused.to_string());
-            let why = "the sandbox refused a change of a real file, so nothing was tested";
+            let why = "the sandbox refused access to a real file or server, so nothing was tested";
             return Ok(Err((Status::Unproven, why)));
         }
         recording => recording?,

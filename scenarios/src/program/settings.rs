@@ -37,6 +37,7 @@ pub fn program(command: &[OsString], copy: &CopyArgs, storage: &StorageArgs) -> 
 
 pub fn sandbox(test: Test, args: &SandboxArgs) -> Test {
     test.with(&args.allow_write, Test::allow_write)
+        .when(args.allow_network, Test::allow_network)
         .when(args.no_sandbox, Test::no_sandbox)
 }
 

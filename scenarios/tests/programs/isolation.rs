@@ -190,7 +190,8 @@ fn the_network_is_that_of_the_host_unless_a_private_one_is_asked_for() {
     let host = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = host.local_addr().expect("an address").port();
     let options = format!("{QUICK} --jobs 2 --check");
-    let report = shell.test(&format!("{options} './listen 0 {port}'"), "touch a", 0);
+    let on_host = format!("--allow-network {options} './listen 0 {port}'");
+    let report = shell.test(&on_host, "touch a", 0);
     assert_eq!(report["warnings"], json!([]));
     let private = format!("--private-network {options}");
     let report = shell.test(&format!("{private} './listen {port} 0'"), "touch a", 0);

@@ -10,10 +10,10 @@ use super::Shell;
 use super::reports::assert_has;
 use crate::machine::recorder;
 
-/// Counts its runs, and interrupts the command at the fifth. Descriptor 3 tells it whom.
+/// Counts its runs, and interrupts the command at the fifth.
 const INTERRUPTS: &str = "#!/bin/sh
 echo >> \"$RUNS\"
-[ \"$(wc -l < \"$RUNS\")\" != 5 ] || kill -INT \"$(cat <&3)\"
+[ \"$(wc -l < \"$RUNS\")\" != 5 ] || kill -INT $PPID
 exec ./check \"$@\"
 ";
 
@@ -24,8 +24,8 @@ fn a_stopped_search_is_resumed_without_its_passed_checks() {
     shell.script("it interrupts", INTERRUPTS);
     let command = |options: &str, program: &str| {
         format!(
-            "echo $$ > pid; export RUNS=$PWD/runs AFTERIMAGE_NO_NAMESPACES=1; exec afterimage test \
-             --jobs 1 --allow-write . --check \"'./it interrupts'\" --json - {options} -- {program} 3< pid"
+            "export RUNS=$PWD/runs AFTERIMAGE_NO_NAMESPACES=1; exec afterimage test \
+             --jobs 1 --allow-write . --check \"'./it interrupts'\" --json - {options} -- {program}"
         )
     };
     let runs = || fs::read(shell.path().join("runs")).unwrap().len();
@@ -80,7 +80,7 @@ for line in sys.stdin:
         if 'EDITS' in os.environ:
             print('ready', file=open('runs/ready', 'w'), flush=True)
             open('runs/edited').read()
-        os.kill(int(os.read(3, 20)), signal.SIGINT)
+        os.kill(os.getppid(), signal.SIGINT)
     print(rule.verdict(*line.rstrip().split('\\t')), flush=True)
 ";
 const RULE: &str = "import subprocess
@@ -106,15 +106,15 @@ fn a_search_starts_over_if_anything_that_its_check_has_read_has_changed() {
         (&during, "export EDITS=1;", Some("lib/rule.py")),
     ] {
         let shell = Shell::new();
-        shell.run_expecting("mkdir lib runs state; touch pid", 0);
+        shell.run_expecting("mkdir lib runs state", 0);
         shell.script("serve.py", IMPORTS);
         shell.script("lib/rule.py", RULE);
         shell.run_expecting("python3 -m compileall -q lib", 0);
         let report = |before: &str, options: &str, name: &str, status| {
             let line = format!(
-                "{before} echo $$ > pid; export PYTHONPATH=$PWD/lib AFTERIMAGE_NO_NAMESPACES=1; \
+                "{before} export PYTHONPATH=$PWD/lib AFTERIMAGE_NO_NAMESPACES=1; \
                  exec afterimage test --jobs 1 --level 1 --allow-write runs --json {name} {options} \
-                 --server 'python3 serve.py' -- ./save sync sync 3< pid"
+                 --server 'python3 serve.py' -- ./save sync sync"
             );
             shell.run_expecting(&line, status);
             serde_json::from_slice::<Value>(&fs::read(shell.path().join(name)).unwrap()).unwrap()

@@ -9,10 +9,10 @@ use afterimage_recorder::{Test, TestError, Trouble};
 use super::{Shell, recorders};
 use crate::machine::recorder;
 
-const MODES: [&str; 2] = ["", "AFTERIMAGE_NO_NAMESPACES=1 AFTERIMAGE_NO_SECCOMP=1"];
+pub const MODES: [&str; 2] = ["", "AFTERIMAGE_NO_NAMESPACES=1 AFTERIMAGE_NO_SECCOMP=1"];
 
 /// Only some crash states have the file `t`.
-const SAVE: &str = "sh -c 'echo 1 > t; sync t; mv t note; sync .; echo saved'";
+pub const SAVE: &str = "sh -c 'echo 1 > t; sync t; mv t note; sync .; echo saved'";
 
 /// A shell whose directory `real` stands for the user's files.
 fn with_real_files() -> Shell {
@@ -26,7 +26,7 @@ fn listing(shell: &Shell) -> Vec<u8> {
     shell.run_expecting(list, 0).stdout
 }
 
-fn text(output: Output) -> String {
+pub fn text(output: Output) -> String {
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     Vec::from_iter(text.split_whitespace()).join(" ")
 }

@@ -16,7 +16,8 @@ impl Executor<'_> {
         let Some(mut message) = self.try_twice(attempt)? else {
             return Ok(None);
         };
-        // In namespaces a check can't signal a process of the host, or pass DIR to one.
+        // In namespaces a check can't look at a process of the host, or pass DIR to one. Without
+        // them, the sandbox still keeps its signals and connections from those processes.
         if self.jobs.has_namespaces()
             && !self.jobs.wants_network()
             && !self.has_timed_out.load(Ordering::Relaxed)
