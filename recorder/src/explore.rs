@@ -23,9 +23,6 @@ use crate::resume::Resume;
 /// At most this many *sound* states (which passed the check) are kept for a second crash.
 const SOUND_MAX: usize = 10_000;
 
-const UNPROTECTED: &str = "checks and restarts could change your real files (--no-sandbox)";
-const WITH_NETWORK: &str = "checks and restarts could reach real servers (--allow-network)";
-
 /// [`search`], without the report.
 pub fn explore(
     recording: &Recording,
@@ -150,15 +147,9 @@ pub fn search_from<'a>(
     report.add_omissions(omissions);
     report.notes.extend(recording.notes_on_disks());
     report.notes.extend(caveats.notes);
-    let runs_commands = checker.oracle.executor().is_some();
-    let is_unprotected = checking.sandbox.is_off && runs_commands;
-    report
-        .notes
-        .extend(is_unprotected.then(|| UNPROTECTED.to_owned()));
-    let has_network = checking.sandbox.allows_network && runs_commands;
-    report
-        .notes
-        .extend(has_network.then(|| WITH_NETWORK.to_owned()));
+    if checker.oracle.executor().is_some() {
+        report.notes.extend(checking.sandbox.note());
+    }
     report.notes.extend(earlier.note());
     Ok(TestResult {
         resume: outcome

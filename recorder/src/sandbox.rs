@@ -196,6 +196,18 @@ impl SandboxOptions {
         Ok((rules, writable.collect::<Result<_, _>>()?))
     }
 
+    /// What the user has given up, for the report.
+    pub fn note(&self) -> Option<String> {
+        let risk = if self.is_off {
+            "change your real files, and reach your servers and processes (--no-sandbox)"
+        } else if self.allows_network {
+            "reach real servers (--allow-network)"
+        } else {
+            return None;
+        };
+        Some(format!("checks and restarts could {risk}"))
+    }
+
     /// Fails if no sandbox with these options can be made.
     pub fn verify(&self) -> Result<(), SandboxError> {
         if self.is_off {

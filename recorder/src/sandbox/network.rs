@@ -17,6 +17,7 @@
 mod address;
 mod receivers;
 mod services;
+mod sock_diag;
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -56,14 +56,14 @@ impl Process {
     /// The process and its ancestors, up to this process or to the first one of the system.
     fn lineage(&self) -> impl Iterator<Item = Process> {
         std::iter::successors(Some(self.clone()), |child| {
-            let mut parent = Some(child.parent).filter(|_| child.id != std::process::id())?;
+            let mut parent = (child.id != std::process::id()).then_some(child.parent)?;
             loop {
                 if let Some(found) = Process::find(parent) {
                     return Some(found);
                 }
                 // The parent may have just ended, and then another process has adopted the child.
                 let adopter = Process::find(child.id)?.parent;
-                parent = Some(adopter).filter(|adopter| *adopter != parent)?;
+                parent = (adopter != parent).then_some(adopter)?;
             }
         })
     }

@@ -13,7 +13,7 @@ use crate::machine::recorder;
 /// Counts its runs, and interrupts the command at the fifth.
 const INTERRUPTS: &str = "#!/bin/sh
 echo >> \"$RUNS\"
-[ \"$(wc -l < \"$RUNS\")\" != 5 ] || kill -INT $PPID
+[ \"$(wc -l < \"$RUNS\")\" != 5 ] || { kill -INT $PPID; until grep -q stopping log; do :; done; }
 exec ./check \"$@\"
 ";
 
@@ -25,11 +25,11 @@ fn a_stopped_search_is_resumed_without_its_passed_checks() {
     let command = |options: &str, program: &str| {
         format!(
             "export RUNS=$PWD/runs AFTERIMAGE_NO_NAMESPACES=1; exec afterimage test \
-             --jobs 1 --allow-write . --check \"'./it interrupts'\" --json - {options} -- {program}"
+             --jobs 1 --allow-write . --check \"exec './it interrupts'\" --json - {options} -- {program}"
         )
     };
     let runs = || fs::read(shell.path().join("runs")).unwrap().len();
-    let stopped = shell.json(&command("", "./save sync sync"), 130);
+    let stopped = shell.json(&command("", "./save sync sync 2> log"), 130);
     assert_eq!(stopped["complete"], false);
     assert!(
         shell

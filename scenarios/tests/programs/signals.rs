@@ -103,12 +103,12 @@ fn a_run_with_a_fault_signals_only_its_own_part_of_the_process_group() {
          trap 'echo own >&3' TERM; kill 0"
     );
     shell.script("cleanup", &cleanup);
-    let save = SAVE.replace("> t;", "> t || { trap : TERM; sh cleanup; exit 1; };");
+    let save = SAVE.replace("> t;", "> t || { trap : TERM; sh $HERE/cleanup; exit 1; };");
     for recorder in recorders() {
         for mode in MODES {
             let options = "--level 1 --faults full --observe 'cat note' --no-later-saves";
             let test = format!("{mode} setsid -w afterimage test --recorder {recorder} {options}");
-            shell.run_expecting(&format!("{test} -- {save} 3> log"), 0);
+            shell.run_expecting(&format!("HERE=$PWD {test} -- {save} 3> log"), 0);
             shell.run_expecting("grep -q gone log && grep -q own log", 0);
         }
     }

@@ -6,6 +6,7 @@ use std::io::{self, BufRead, BufReader};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use super::address::Protocol;
+use super::sock_diag;
 use crate::sys::interface_addresses;
 
 const TABLES: &str = "/proc/thread-self/net";
@@ -15,23 +16,20 @@ const LISTEN: &str = "0A";
 const ACCEPTS: &str = "00010000";
 const DATAGRAM: &str = "0002";
 
-struct Bound {
-    address: SocketAddr,
-    socket: u64,
+pub struct Bound {
+    pub address: SocketAddr,
+    pub socket: u64,
 }
 
 /// `None` if the receiver is not on this machine, or can't be found out.
 pub fn ip(to: SocketAddr, protocol: Protocol) -> Option<Vec<u64>> {
-    let name = match protocol {
-        Protocol::Tcp => "tcp",
-        Protocol::Udp => "udp",
+    let to = on_this_machine(to, || interface_addresses().unwrap_or_default())?;
+    let all = match protocol {
+        Protocol::Tcp => sock_diag::listeners(to.port()).or_else(|_| tables("tcp", protocol)),
+        Protocol::Udp => tables("udp", protocol),
         Protocol::UnixStream | Protocol::Other => return None,
     };
-    let to = on_this_machine(to, || interface_addresses().unwrap_or_default())?;
-    // The table of IPv6 is missing where IPv6 is turned off.
-    let v6 = table(&format!("{name}6"), protocol).unwrap_or_default();
-    let all = Vec::from_iter(table(name, protocol).ok()?.into_iter().chain(v6));
-    Some(closest(to, &all))
+    Some(closest(to, &all.ok()?))
 }
 
 /// The Unix sockets that take connections or datagrams, under a name that `matches`.
@@ -69,6 +67,13 @@ fn closest(to: SocketAddr, all: &[Bound]) -> Vec<u64> {
     choices
         .find(|sockets| !sockets.is_empty())
         .unwrap_or_default()
+}
+
+fn tables(name: &str, protocol: Protocol) -> io::Result<Vec<Bound>> {
+    let mut all = table(name, protocol)?;
+    // This one is missing where IPv6 is turned off.
+    all.extend(table(&format!("{name}6"), protocol).unwrap_or_default());
+    Ok(all)
 }
 
 fn table(name: &str, protocol: Protocol) -> io::Result<Vec<Bound>> {
@@ -161,6 +166,18 @@ mod tests {
         assert_eq!(receivers("[::1]:1"), [2]);
         assert_eq!(receivers("127.0.0.1:2"), [3, 4]);
         assert!(receivers("[::1]:3").is_empty());
+    }
+
+    #[test]
+    fn a_listener_is_found_with_and_without_sock_diag() {
+        let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let to = server.local_addr().unwrap();
+        let socket = rustix::fs::fstat(&server).unwrap().st_ino;
+        assert_eq!(ip(to, Protocol::Tcp), Some(vec![socket]));
+        assert_eq!(
+            closest(to, &tables("tcp", Protocol::Tcp).unwrap()),
+            [socket]
+        );
     }
 
     #[test]
