@@ -207,7 +207,7 @@ fn a_history_is_blind_unless_each_written_key_is_read_afterwards() {
         3,
         "no read succeeded after a write",
     );
-    check(&[put_a, put_b, get_a], 3, "for 1 key, such as \"b\"");
+    check(&[put_a, put_b, get_a], 3, "for 1 key, such as b");
     check(
         &[put_a, get_a, put_a],
         0,

@@ -17,8 +17,8 @@ const SKEW: &str = "\
 {:type :fail, :value [[:append :x 2]], :process 0, :error [:conflict]}
 {:type :invoke, :f :txn, :value [[:append :x 3]], :process 0}
 {:type :info, :f :txn, :value :timed-out, :process 0}
-{:type :invoke, :f :txn, :value [[:r :x nil]], :process 1}
-{:type :ok, :f :txn, :value [[:r :x [1 3]]], :process 1}
+{:type :invoke, :f :txn, :value [[:r :x nil] [:r :y nil]], :process 1}
+{:type :ok, :f :txn, :value [[:r :x [1 3]] [:r :y [1]]], :process 1}
 ";
 
 #[test]
@@ -45,17 +45,23 @@ fn a_history_of_jepsen_is_checked_for_the_level_that_is_named() {
 }
 
 #[test]
-fn a_pass_counts_the_appends_that_no_read_has_followed() {
+fn each_key_with_an_append_must_be_read_afterwards() {
     let shell = Shell::new();
-    shell.put("h", SKEW);
-    let output = shell.text(&format!("{CHECK} snapshot-isolation"), 0);
-    assert!(output.contains("followed 1 acknowledged write"), "{output}");
+    for (key, status, expected) in [
+        (":y", 0, "no read has followed 1 acknowledged write"),
+        (":z", 3, "for 1 key, such as"),
+    ] {
+        let append = |kind| format!("{{:type {kind}, :value [[:append {key} 7]], :process 1}}\n");
+        shell.put("h", &[SKEW, &append(":invoke"), &append(":ok")].concat());
+        let output = shell.text(&format!("{CHECK} snapshot-isolation"), status);
+        assert!(output.contains(expected), "{output}");
+    }
 }
 
 #[test]
 fn a_history_that_proves_nothing_does_not_pass() {
     let shell = Shell::new();
-    for text in ["", &SKEW.replace("[1 3]", "[]")] {
+    for text in ["", &SKEW.replace("[1 3]", "[]").replace(":y [1]", ":y []")] {
         shell.put("h", text);
         let report = shell.json(&format!("{CHECK} read-committed"), 3);
         assert_eq!(report["conclusive"], false);

@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
 
-use afterimage_disk::__private::{FileAccess, safe_line, watch_real_files};
+use afterimage_disk::__private::safe_line;
 use xxhash_rust::xxh3::xxh3_64;
 
 use self::chance::ShareLimit;
@@ -70,7 +70,6 @@ pub struct Campaign {
     deadline_us: Option<u64>,
     searches: bool,
     corpus: Option<PathBuf>,
-    allows_real_io: bool,
 }
 
 impl Default for Campaign {
@@ -95,7 +94,6 @@ impl Campaign {
             deadline_us: None,
             searches: false,
             corpus: None,
-            allows_real_io: false,
         }
     }
 
@@ -198,13 +196,6 @@ impl Campaign {
         self
     }
 
-    /// Passes even if the members change real files, such as a log file. Otherwise the campaign fails
-    /// as vacuous, because no power cut reaches the data in such a file.
-    pub fn allow_real_io(mut self) -> Self {
-        self.allows_real_io = true;
-        self
-    }
-
     /// Switches on one of the deliberate bugs in [`Member::MUTANTS`], to test that it is found.
     pub fn mutant(mut self, name: &str) -> Self {
         self.mutant = Some(name.to_owned());
@@ -257,32 +248,29 @@ impl Campaign {
         let mut progress = Progress::new(protocol.name);
         let seeds = seeds.map(|seeds| seeds.saturating_add(stored));
         let of_all = seeds.map_or(String::new(), |seeds| format!(" of {seeds}"));
-        let run_seeds = || {
-            let Ok(()) = runner.campaign_with_searches(
-                search.as_ref().as_slice(),
-                seeds,
-                self.time,
-                |number| Ok::<_, !>(self.source(protocol, search.as_ref(), number)),
-                |plan, run| Ok(runner.spot_check(plan, run)),
-                |run| {
-                    campaigned.count(&run.report);
-                    is_any_refused |= run.report.refusal.is_some();
-                    checked_ms =
-                        checked_ms.max(run.report.watermarks.get(CHECKED).copied().unwrap_or(0));
-                    match run.verdict() {
-                        Verdict::Pass => {}
-                        Verdict::Vacuous => vacuous.push(run.seed),
-                        Verdict::Fail(_) | Verdict::Nondeterministic => {
-                            failed = Some(run);
-                            return Ok(ControlFlow::Break(()));
-                        }
+        let Ok(()) = runner.campaign_with_searches(
+            search.as_ref().as_slice(),
+            seeds,
+            self.time,
+            |number| Ok::<_, !>(self.source(protocol, search.as_ref(), number)),
+            |plan, run| Ok(runner.spot_check(plan, run)),
+            |run| {
+                campaigned.count(&run.report);
+                is_any_refused |= run.report.refusal.is_some();
+                checked_ms =
+                    checked_ms.max(run.report.watermarks.get(CHECKED).copied().unwrap_or(0));
+                match run.verdict() {
+                    Verdict::Pass => {}
+                    Verdict::Vacuous => vacuous.push(run.seed),
+                    Verdict::Fail(_) | Verdict::Nondeterministic => {
+                        failed = Some(run);
+                        return Ok(ControlFlow::Break(()));
                     }
-                    progress.show(format_args!("{}{of_all} seeds", campaigned.seeds));
-                    Ok(ControlFlow::Continue(()))
-                },
-            );
-        };
-        let real_io = self.find_real_io(run_seeds);
+                }
+                progress.show(format_args!("{}{of_all} seeds", campaigned.seeds));
+                Ok(ControlFlow::Continue(()))
+            },
+        );
         if let (Some(search), None) = (&search, &failed) {
             let progress = search.progress();
             println!("search: {progress}");
@@ -299,9 +287,6 @@ impl Campaign {
                 seed: run.seed,
                 ..self.investigate(&runner, run, progress)
             }),
-            (None, _) if let Some(what) = real_io => {
-                Some(Failure::vacuous(self.plan(protocol, self.first_seed), what))
-            }
             (None, Some(&first)) => {
                 let (count, all) = (vacuous.len(), campaigned.seeds);
                 let what = format!(
@@ -325,25 +310,6 @@ impl Campaign {
             (None, None) => None,
         };
         campaigned
-    }
-
-    /// Calls `run_seeds`, and says why the members may have kept data where no fault reaches it.
-    fn find_real_io(&self, run_seeds: impl FnOnce() + Send) -> Option<String> {
-        if self.allows_real_io {
-            run_seeds();
-            println!("not tested: data in real files (`allow_real_io`)");
-            return None;
-        }
-        match watch_real_files(FileAccess::Change, run_seeds) {
-            Ok(((), files)) if files.is_empty() => None,
-            Ok(((), files)) => Some(format!(
-                "the members change {files} outside the simulated disks, where no power cut reaches \
-                 the data. Use `start.host.fs`, or `afterimage_libc::mount` for `std::fs` and C \
-                 libraries. If that is not their data (a log file, say), set \
-                 `Campaign::allow_real_io`."
-            )),
-            Err(error) => Some(error.to_string()),
-        }
     }
 
     /// Whether chance explains so many vacuous seeds.

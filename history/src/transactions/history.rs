@@ -107,8 +107,8 @@ impl TransactionHistory {
         all.filter_map(Transaction::acknowledged).count()
     }
 
-    /// How many acknowledged appends no successful read of their key has followed.
-    pub fn unread_appends(&self) -> usize {
+    /// For each acknowledged append: its key, and whether a successful read of that key began later.
+    pub fn acknowledged_appends(&self) -> impl Iterator<Item = (&str, bool)> {
         let mut last_reads = vec![0; self.keys.len()];
         for transaction in &self.transactions {
             for step in &transaction.steps {
@@ -117,13 +117,13 @@ impl TransactionHistory {
                 }
             }
         }
-        let is_unread = |element: &&Element| {
-            let acknowledged = element
-                .writer
-                .and_then(|writer| self.transactions[writer].acknowledged());
-            acknowledged.is_some_and(|position| position > last_reads[element.key])
-        };
-        self.elements.iter().filter(is_unread).count()
+        self.elements.iter().filter_map(move |element| {
+            let position = self.transactions[element.writer?].acknowledged()?;
+            Some((
+                &*self.keys[element.key].name,
+                position < last_reads[element.key],
+            ))
+        })
     }
 
     pub(crate) fn entry(&mut self, position: usize, entry: &Value) -> Result<(), Wrong> {

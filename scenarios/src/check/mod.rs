@@ -18,7 +18,7 @@ use afterimage_history::{
 };
 use serde::Serialize;
 
-use self::unread::{UnreadWrites, sampled_line};
+use self::unread::UnreadWrites;
 use crate::cli::CheckArgs;
 use crate::clock::Stopwatch;
 use crate::error::Error;
@@ -61,9 +61,8 @@ pub fn check(args: &CheckArgs) -> Result<Status, Error> {
     };
 
     let operations = history.operations.len() as u64;
-    let unread = UnreadWrites::of(&history.operations, args.strict_cas);
-    let why_blind = unread.why_blind().filter(|_| failure.is_none());
-    let conclusive = why_blind.is_none();
+    let unread = UnreadWrites::of_operations(&history.operations, args.strict_cas);
+    let conclusive = failure.is_some() || !unread.is_blind();
     let verdict = match failure {
         None if !conclusive => styled(YELLOW, "not proved"),
         None => styled(GREEN, "linearizable"),
@@ -76,10 +75,8 @@ pub fn check(args: &CheckArgs) -> Result<Status, Error> {
         print(&mut out, &input, explanation)?;
     }
     print_skipped(&mut out, &input)?;
-    if let Some(why) = why_blind.filter(|_| operations > 0) {
-        writeln!(out, "  blind     {}", safe_line(&why))?;
-    } else if let Some(line) = sampled_line(unread.count).filter(|_| failure.is_none()) {
-        writeln!(out, "{line}")?;
+    if let Some(row) = unread.row().filter(|_| failure.is_none() && operations > 0) {
+        writeln!(out, "{row}")?;
     }
     out.flush()?;
     let json_report = JsonReport {

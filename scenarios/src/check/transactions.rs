@@ -7,7 +7,7 @@ use afterimage_disk::__private::safe_line;
 use afterimage_disk::numbers::{plural, seconds};
 use afterimage_history::__private::{Isolation, IsolationVerdict, TransactionHistory};
 
-use super::unread::sampled_line;
+use super::unread::UnreadWrites;
 use crate::cli::CheckArgs;
 use crate::clock::Stopwatch;
 use crate::error::Error;
@@ -22,8 +22,10 @@ pub fn check(args: &CheckArgs, text: &str, level: Isolation) -> Result<Status, E
     let (json, mut out) = args.json.open()?;
     let verdict = history.check(level);
     let wall = clock.elapsed();
+    let appends = history.acknowledged_appends();
+    let unread = UnreadWrites::new(appends.map(|(key, is_read)| (Some(key), is_read)));
     let (status, result, anomalies) = match &verdict {
-        IsolationVerdict::Holds => (
+        IsolationVerdict::Holds if !unread.is_blind() => (
             Status::Ok,
             styled(GREEN, &format!("{level} holds")),
             &[][..],
@@ -32,7 +34,7 @@ pub fn check(args: &CheckArgs, text: &str, level: Isolation) -> Result<Status, E
             let result = styled(RED, &format!("{level} is violated"));
             (Status::Broken, result, &anomalies[..])
         }
-        _ => (Status::Unproven, styled(YELLOW, "nothing proved"), &[][..]),
+        _ => (Status::Unproven, styled(YELLOW, "not proved"), &[][..]),
     };
     let count = plural(history.invocations() as u64, "transaction");
     writeln!(
@@ -45,8 +47,8 @@ pub fn check(args: &CheckArgs, text: &str, level: Isolation) -> Result<Status, E
     if let Some(why) = verdict.why_inconclusive() {
         writeln!(out, "  note      {why}")?;
     }
-    if let Some(line) = sampled_line(history.unread_appends()).filter(|_| status == Status::Ok) {
-        writeln!(out, "{line}")?;
+    if let Some(row) = unread.row().filter(|_| verdict == IsolationVerdict::Holds) {
+        writeln!(out, "{row}")?;
     }
     if let Some((shortest, others)) = anomalies.split_first() {
         for line in shortest.lines(history.unit) {

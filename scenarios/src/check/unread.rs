@@ -2,88 +2,74 @@
 
 use std::collections::BTreeMap;
 
+use afterimage_disk::__private::safe_line;
 use afterimage_disk::numbers::plural;
 use afterimage_history::{Call, Done, Operation};
 
-/// The lines on which the operations of one key count.
-#[derive(Default)]
-struct KeyLines {
-    acknowledgements: Vec<usize>,
-    /// Where the last operation began that has seen the value.
-    last_read: usize,
-}
-
 pub struct UnreadWrites<'a> {
-    acknowledged: usize,
     /// How many acknowledged writes no read of their key has followed.
-    pub count: usize,
-    /// The keys of which that is true for all acknowledged writes.
-    keys: Vec<Option<&'a str>>,
+    count: u64,
+    /// For each key with an acknowledged write, whether a read has followed any.
+    keys: BTreeMap<Option<&'a str>, bool>,
 }
 
 impl<'a> UnreadWrites<'a> {
+    /// For each acknowledged write, `writes` has its key, and whether a read of that key began later.
+    pub fn new(writes: impl Iterator<Item = (Option<&'a str>, bool)>) -> Self {
+        let mut count = 0;
+        let mut keys = BTreeMap::new();
+        for (key, is_read) in writes {
+            count += u64::from(!is_read);
+            *keys.entry(key).or_default() |= is_read;
+        }
+        UnreadWrites { count, keys }
+    }
+
     /// With `strict_cas`, a failed `cas` has seen the value too.
-    pub fn of(operations: &'a [Operation], strict_cas: bool) -> Self {
-        let mut keys = BTreeMap::<_, KeyLines>::new();
-        for operation in operations {
-            let Some((ended, done)) = operation.ended else {
-                continue;
-            };
-            let (reads, writes) = match (&operation.call, done) {
-                (Call::Read { .. }, Done::Ok) => (true, false),
-                (Call::Cas { .. }, Done::Ok) => (true, true),
-                (Call::Cas { .. }, Done::Fail) => (strict_cas, false),
-                (Call::Write { .. } | Call::Append { .. }, Done::Ok) => (false, true),
-                _ => continue,
-            };
-            let lines = keys.entry(operation.key.as_deref()).or_default();
-            if reads {
-                lines.last_read = lines.last_read.max(operation.invoked);
-            }
-            lines.acknowledgements.extend(writes.then_some(ended));
+    pub fn of_operations(operations: &'a [Operation], strict_cas: bool) -> Self {
+        let reads = operations.iter().filter(|operation| match operation.ended {
+            Some((_, Done::Ok)) => matches!(operation.call, Call::Read { .. } | Call::Cas { .. }),
+            Some((_, Done::Fail)) => strict_cas && matches!(operation.call, Call::Cas { .. }),
+            _ => false,
+        });
+        let mut last_reads = BTreeMap::new();
+        for read in reads {
+            let last = last_reads.entry(&read.key).or_default();
+            *last = read.invoked.max(*last);
         }
-        let mut unread = UnreadWrites {
-            acknowledged: 0,
-            count: 0,
-            keys: Vec::new(),
+        Self::new(operations.iter().filter_map(|write| match write.ended? {
+            (line, Done::Ok) if !matches!(write.call, Call::Read { .. }) => Some((
+                write.key.as_deref(),
+                last_reads.get(&write.key) > Some(&line),
+            )),
+            _ => None,
+        }))
+    }
+
+    /// Whether a system that loses all writes of some key would pass the history.
+    pub fn is_blind(&self) -> bool {
+        self.keys.is_empty() || self.keys.values().any(|is_read| !is_read)
+    }
+
+    /// The row of the report for a history without a failure.
+    pub fn row(&self) -> Option<String> {
+        const NO_READ: &str = "no read succeeded after a write, so a lost write would not show; end the history with reads";
+        let unread = Vec::from_iter(self.keys.iter().filter(|(_, is_read)| !**is_read));
+        let why = match unread.first() {
+            _ if self.keys.is_empty() => {
+                "no write was acknowledged, so none can be lost".to_owned()
+            }
+            Some((None, _)) => NO_READ.to_owned(),
+            Some((Some(first), _)) => {
+                let keys = plural(unread.len() as u64, "key");
+                format!("for {keys}, such as {}, {NO_READ}", safe_line(first))
+            }
+            None => {
+                let writes = plural(self.count, "acknowledged write");
+                return (self.count > 0)
+                    .then(|| format!("  sampled   no read has followed {writes}"));
+            }
         };
-        for (key, lines) in keys {
-            let all = lines.acknowledgements.len();
-            let count = lines
-                .acknowledgements
-                .iter()
-                .filter(|line| **line > lines.last_read)
-                .count();
-            unread.acknowledged += all;
-            unread.count += count;
-            unread.keys.extend((all > 0 && count == all).then_some(key));
-        }
-        unread
+        Some(format!("  blind     {why}"))
     }
-
-    /// Why a system that loses all writes of a key would pass the history.
-    pub fn why_blind(&self) -> Option<String> {
-        const REMEDY: &str = "so a lost write would not show; end the history with reads";
-        let no_read = "no read succeeded after a write";
-        match self.keys[..] {
-            _ if self.acknowledged == 0 => {
-                Some("no write was acknowledged, so none can be lost".to_owned())
-            }
-            [] => None,
-            [None] => Some(format!("{no_read}, {REMEDY}")),
-            [first, ..] => {
-                let keys = plural(self.keys.len() as u64, "key");
-                let first = first.unwrap_or_default();
-                Some(format!(
-                    "for {keys}, such as {first:?}, {no_read}, {REMEDY}"
-                ))
-            }
-        }
-    }
-}
-
-/// The line of the report for the writes that came too late to be read.
-pub fn sampled_line(unread: usize) -> Option<String> {
-    let writes = plural(unread as u64, "acknowledged write");
-    (unread > 0).then(|| format!("  sampled   no read has followed {writes}"))
 }
