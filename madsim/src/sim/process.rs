@@ -93,6 +93,11 @@ struct Observed<T> {
 
 impl<T> Observed<T> {
     fn operate<R>(&self, kind: OpKind, operation: impl FnOnce(&T) -> R) -> R {
+        // The destructors of a restarted node's tasks must not save anything. See `ExitWatch` for why
+        // only the node's own tasks may ask.
+        if !self.machine.is_supervisor() && current_node() == Some(self.machine.node) {
+            self.machine.notice_restart();
+        }
         self.machine
             .operate(self.process, kind, || operation(&self.inner))
     }

@@ -18,7 +18,7 @@ use crate::{Node, failure};
 /// The different results of `body` over the seeds.
 pub fn outcomes<T: Ord + Send, F: Future<Output = T>>(body: impl Fn() -> F + Sync) -> Vec<T> {
     let seen = Mutex::new(BTreeSet::new());
-    test(|| async {
+    Test::new().allow_unfired_faults().run(|| async {
         let outcome = body().await;
         seen.lock().unwrap().insert(outcome);
     });
@@ -55,8 +55,32 @@ fn a_restart_without_a_kill_is_a_power_cut_too() {
 }
 
 #[test]
+fn no_destructor_syncs_after_a_restart_without_a_kill() {
+    struct SyncsOnDrop(Box<dyn afterimage_fs::File>);
+    impl Drop for SyncsOnDrop {
+        fn drop(&mut self) {
+            self.0.sync(afterimage_fs::SyncMode::All).unwrap_err();
+        }
+    }
+    Test::new().seeds(20).run(|| async {
+        let node = Node::new();
+        let (written, has_written) = tokio::sync::oneshot::channel();
+        node.spawn(async {
+            let file = afterimage_madsim::disk().await.create_new("/file".as_ref());
+            let file = SyncsOnDrop(file.unwrap());
+            file.0.write_at(b"data", 0).unwrap();
+            written.send(()).unwrap();
+            std::future::pending::<()>().await;
+        });
+        has_written.await.unwrap();
+        node.restart();
+        sleep(Duration::from_secs(1)).await;
+    });
+}
+
+#[test]
 fn a_node_that_exits_keeps_its_page_cache() {
-    test(|| async {
+    Test::new().allow_unfired_faults().run(|| async {
         let handle = Handle::current();
         let init = || async { fs::write("file", "data").await.unwrap() };
         let node = handle.create_node().name("short-lived").init(init).build();
