@@ -14,6 +14,7 @@ pub use crate::model::mutants::masked::why_masked;
 pub use crate::model::outcome::Refusal;
 pub use crate::model::plan::fault_names::FAULT_NAMES;
 pub use crate::model::plan::stored::{StoredCluster, line_of};
+pub use crate::model::protocol::exemption_of_protocol;
 pub use crate::model::user_files::{FileError, atomic, encoding, plans};
 pub use crate::model::{
     Action, ClusterSource, Finding, Outcome, Plan, RuleId, Side, Step, StoredPlan, Target,

@@ -29,8 +29,9 @@ use crate::generate::{Fault, Vocabulary, add_lasting_faults, generate_with};
 use crate::model::Plan;
 use crate::model::idle_steps::{idle_steps, is_hand_written, require_effects};
 use crate::model::member::{Member, interned};
+use crate::model::outcome::Refusal;
 use crate::model::plan::NodeSetup;
-use crate::model::protocol::Protocol;
+use crate::model::protocol::{Protocol, REAL_IO_ALLOWED};
 use crate::model::verdict::Verdict;
 use crate::search::Search;
 
@@ -245,6 +246,7 @@ impl Campaign {
         let (mut failed, mut vacuous) = (None, Vec::new());
         let mut checked_ms = 0;
         let mut is_any_refused = false;
+        let mut untestable = None;
         let mut progress = Progress::new(protocol.name);
         let seeds = seeds.map(|seeds| seeds.saturating_add(stored));
         let of_all = seeds.map_or(String::new(), |seeds| format!(" of {seeds}"));
@@ -257,6 +259,15 @@ impl Campaign {
             |run| {
                 campaigned.count(&run.report);
                 is_any_refused |= run.report.refusal.is_some();
+                if let Some(Refusal::Untestable {
+                    why,
+                    is_setup: true,
+                    ..
+                }) = &run.report.refusal
+                {
+                    untestable = Some(Failure::vacuous(run.report.resolved.clone(), why.clone()));
+                    return Ok(ControlFlow::Break(()));
+                }
                 checked_ms =
                     checked_ms.max(run.report.watermarks.get(CHECKED).copied().unwrap_or(0));
                 match run.verdict() {
@@ -271,6 +282,13 @@ impl Campaign {
                 Ok(ControlFlow::Continue(()))
             },
         );
+        if untestable.is_some() {
+            campaigned.failure = untestable;
+            return campaigned;
+        }
+        if protocol.allows_real_io {
+            println!("not tested: {REAL_IO_ALLOWED}");
+        }
         if let (Some(search), None) = (&search, &failed) {
             let progress = search.progress();
             println!("search: {progress}");

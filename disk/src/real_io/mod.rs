@@ -1,4 +1,5 @@
-//! Notices code under test that bypasses the simulated disk, where no crash reaches its data.
+//! Keeps code under test from real files. No crash would reach its data there, and a recovery would
+//! pass simulated damage on to the user's files.
 
 #[cfg(all(
     target_os = "linux",
@@ -12,8 +13,7 @@ mod calls;
     any(target_arch = "x86_64", target_arch = "aarch64")
 )))]
 mod calls {
-    pub fn watch_paths<T>(
-        _: super::FileAccess,
+    pub fn refuse_changes<T>(
         _: impl FnMut(std::path::PathBuf),
         work: impl FnOnce() -> T,
     ) -> std::io::Result<T> {
@@ -21,85 +21,34 @@ mod calls {
     }
 }
 
-use std::collections::BTreeSet;
-use std::fmt;
+use std::io;
 use std::path::PathBuf;
 
 use crate::interposer::INTERPOSER;
 
-/// A long campaign may create files without end.
-const KEPT_MAX: usize = 100_000;
-const NAMED_MAX: usize = 3;
-
-/// What is done to a real file.
-#[derive(Clone, Copy)]
-pub enum FileAccess {
-    /// It is created, opened for writing, written, renamed or removed.
-    Change,
-    /// It is read, mapped, listed or looked up.
-    Use,
+/// Why the result of some work says nothing about its data.
+#[derive(Debug, thiserror::Error)]
+pub enum RealIoError {
+    /// With the first such path.
+    #[error(
+        "the test tries to change the real file {0:?}, which no simulated crash reaches, so the \
+         change was refused"
+    )]
+    Refused(PathBuf),
+    #[error(
+        "the test can't be kept from real files, because Linux refuses a seccomp listener ({0})"
+    )]
+    Unprotected(io::Error),
 }
 
-/// Paths on the real disk, without symbolic links.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct RealFiles(BTreeSet<PathBuf>);
-
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "this system can't show whether the test keeps data in real files, because a seccomp listener \
-     is not available: {0}. To accept that, set `allow_real_io`"
-)]
-pub struct Unwatched(String);
-
-/// Runs `work`, perhaps on another thread, and returns the real files to which it has this access.
-/// The threads and processes that it starts count too. A mount refuses changes of real files itself,
-/// so nothing counts under one.
-pub fn watch_real_files<T: Send>(
-    access: FileAccess,
-    work: impl FnOnce() -> T + Send,
-) -> Result<(T, RealFiles), Unwatched> {
-    let mut files = RealFiles::default();
+/// Runs `work`, perhaps on another thread, where each change of a real file fails with `EROFS`. That
+/// holds for the threads and processes that it starts too. A mount refuses such changes itself.
+pub fn without_real_changes<T: Send>(work: impl FnOnce() -> T + Send) -> Result<T, RealIoError> {
     if INTERPOSER.get().is_some() {
-        return Ok((work(), files));
+        return Ok(work());
     }
-    let note = |path| {
-        if files.0.len() < KEPT_MAX {
-            files.0.insert(path);
-        }
-    };
-    match calls::watch_paths(access, note, work) {
-        Ok(result) => Ok((result, files)),
-        Err(error) => Err(Unwatched(error.to_string())),
-    }
-}
-
-impl RealFiles {
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// Those of the changed files that are `used`. A directory that was listed stands for its entries.
-    pub(crate) fn among(mut self, used: &RealFiles) -> RealFiles {
-        self.0.retain(|path| {
-            let listed = path.with_file_name(LISTED);
-            used.0.contains(path) || used.0.contains(&listed)
-        });
-        self
-    }
-}
-
-/// The name that stands for all entries of a listed directory.
-const LISTED: &str = "*";
-
-impl fmt::Display for RealFiles {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let named = self.0.iter().take(NAMED_MAX);
-        let named = Vec::from_iter(named.map(|path| format!("{path:?}")));
-        let more = if self.0.len() > NAMED_MAX {
-            " and more"
-        } else {
-            ""
-        };
-        write!(f, "{}{more}", named.join(", "))
-    }
+    let mut first = None;
+    let result = calls::refuse_changes(|path| _ = first.get_or_insert(path), work);
+    let result = result.map_err(RealIoError::Unprotected)?;
+    first.map_or(Ok(result), |path| Err(RealIoError::Refused(path)))
 }

@@ -43,12 +43,16 @@ pub fn watch<T: Send>(
     let (running, ended) = UnixStream::pair()?;
     let (sender, receiver) = mpsc::sync_channel(1);
     thread::scope(|scope| {
-        let worker = Builder::new().spawn_scoped(scope, move || -> io::Result<T> {
-            let _running = ShutDownOnDrop(running);
-            let sent = sender.send(listen_to_calls(filter)?);
-            sent.expect("the receiver waits for the listener");
-            Ok(work())
-        })?;
+        // A test's messages name it after its thread.
+        let name = thread::current().name().unwrap_or("main").to_owned();
+        let worker = Builder::new()
+            .name(name)
+            .spawn_scoped(scope, move || -> io::Result<T> {
+                let _running = ShutDownOnDrop(running);
+                let sent = sender.send(listen_to_calls(filter)?);
+                sent.expect("the receiver waits for the listener");
+                Ok(work())
+            })?;
         let served = receiver.recv().map_or(Ok(()), |listener| {
             wake_in_turn(&listener);
             serve(&listener, Some(&ended), |held| {

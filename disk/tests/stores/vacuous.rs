@@ -30,14 +30,15 @@ fn put_real(dir: &Path, acks: &Acks<u8>) -> Outcome {
 #[test]
 fn a_store_on_the_real_disk() {
     let dir = tempfile::tempdir().unwrap();
+    let explore = Explore::new().allow_real_io(true);
     let workload = |_, acks: &Acks<u8>| put_real(dir.path(), acks);
     let cause = "made 1 acknowledgement, and changed nothing on the simulated disk";
-    assert_vacuous(Explore::new().run(workload, |_, _| Ok(())), cause);
-    let sampled = Explore::new().run_seeds(9, workload, |_, _| Ok(()));
+    assert_vacuous(explore.run(workload, |_, _| Ok(())), cause);
+    let sampled = explore.run_seeds(9, workload, |_, _| Ok(()));
     assert_vacuous(sampled, "cfg(test)");
 
     let missing = dir.path().join("missing");
-    let explored = Explore::new().run(|_, acks| put_real(&missing, acks), |_, _| Ok(()));
+    let explored = explore.run(|_, acks| put_real(&missing, acks), |_, _| Ok(()));
     let what = failure(explored).what;
     assert!(what.contains("not touched the simulated disk"), "{what}");
 }
@@ -57,7 +58,7 @@ fn a_store_with_some_files_on_the_real_disk() {
         verify(&log, acked)
     };
     let explore = Explore::new().depth(1);
-    let cause = "writes outside the simulated disk";
+    let cause = "tries to change the real file";
     assert_vacuous(explore.run(write, check), cause);
     let recovery = |fs, acked: &[u8], _: &Acks<u8>| check(fs, acked);
     assert_vacuous(explore.run_with_recovery(write, recovery), cause);
@@ -69,31 +70,28 @@ fn a_store_with_some_files_on_the_real_disk() {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn a_real_file_counts_without_a_write_call_and_on_any_thread() {
+fn a_recovery_passes_no_damage_on_to_a_real_file() {
     let dir = tempfile::tempdir().unwrap();
-    let marker = dir.path().join("marker");
-    let write = |_, acks: &Acks<u8>| {
-        std::thread::scope(|scope| {
-            scope
-                .spawn(|| std::fs::File::create(&marker))
-                .join()
-                .unwrap()
-        })?;
-        workload(Variant::Correct, acks)
+    let real = dir.path().join("backup");
+    std::fs::write(&real, "real").unwrap();
+    let opened = std::fs::File::options().write(true).open(&real).unwrap();
+    let explore = |salvage: &(dyn Fn() -> std::io::Result<()> + Sync)| {
+        Explore::new().depth(1).run(
+            |_, acks| workload(Variant::Correct, acks),
+            |_, acked| {
+                // Only after a crash halfway, on another thread, and whatever the result.
+                if acked.len() == 1 {
+                    std::thread::scope(|scope| drop(scope.spawn(salvage)));
+                }
+                verify(&Log::open(Variant::Correct)?, acked)
+            },
+        )
     };
-    let explore = |look: &(dyn Fn() -> bool + Sync)| {
-        Explore::new().depth(1).run(write, |_, acked| {
-            assert!(look());
-            verify(&Log::open(Variant::Correct)?, acked)
-        })
-    };
-    assert_vacuous(explore(&|| marker.exists()), "marker");
-    assert_vacuous(
-        explore(&|| dir.path().read_dir().unwrap().count() == 1),
-        "marker",
-    );
-    // A log file and a fixture have nothing to do with each other.
-    explore(&|| !std::fs::read("Cargo.toml").unwrap().is_empty()).assert();
+    assert_vacuous(explore(&|| std::fs::write(&real, "garbage")), "backup");
+    assert_vacuous(explore(&|| std::fs::remove_file(&real)), "backup");
+    assert_vacuous(explore(&|| opened.set_len(0)), "backup");
+    assert_eq!(std::fs::read(&real).unwrap(), b"real");
+    explore(&|| std::fs::read(&real).map(drop)).assert();
 }
 
 #[test]

@@ -78,7 +78,7 @@ fn sqlite_ignores_two_io_errors_and_then_loses_a_commit() {
 fn a_connection_that_another_run_has_leaked_changes_nothing() {
     let _mount = mount("/sim");
     let before = faulty().run(|| scenario(EXTRA));
-    Test::new().seeds(1).run(|| async {
+    Test::new().allow_unfired_faults().seeds(1).run(|| async {
         let leak = async { std::mem::forget(Table::open("/sim/db", EXTRA).unwrap()) };
         Handle::current()
             .create_node()
@@ -129,7 +129,7 @@ fn sqlite_loses_commits_on_the_worst_filesystem_that_posix_permits() {
 #[test]
 fn both_interfaces_see_the_nodes_own_files() {
     let _mount = mount("/sim");
-    Test::new().seeds(3).run(|| async {
+    Test::new().allow_unfired_faults().seeds(3).run(|| async {
         for _ in 0..2 {
             let task = Handle::current().create_node().build().spawn(async {
                 assert!(!std::fs::exists("/sim/file").unwrap());

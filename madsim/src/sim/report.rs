@@ -211,21 +211,18 @@ pub enum Error {
     /// No seed used a simulated disk.
     #[error("vacuous: no seed used a simulated disk")]
     DiskUnused,
-    /// A seed changed real files.
+    /// A seed tried to change a real file, or the system can't prevent that.
     #[error(
-        "vacuous: seed {seed} changes {files} outside the simulated disks, where no power cut reaches \
-         the data. Use `afterimage_madsim::fs`, or `afterimage_libc::mount` for `std::fs` and C \
-         libraries. If that is not the service's data (a log file, say), set `Test::allow_real_io`"
+        "vacuous: in seed {seed}, {why}. Use `afterimage_madsim::fs`, or `afterimage_libc::mount` for \
+         `std::fs` and C libraries. If the service keeps no data in real files, set \
+         `Test::allow_real_io`"
     )]
-    RealWrites {
+    RealIo {
         /// The first such seed.
         seed: u64,
-        /// The paths of some of the files.
-        files: String,
+        /// The reason in words, with the file's path.
+        why: String,
     },
-    /// The system does not show whether a seed changes real files.
-    #[error("vacuous: {0}")]
-    Unwatched(String),
     /// In no seed did a crash or a disk fault meet a node that uses its disk.
     #[error(
         "vacuous: in no seed did a crash or a disk fault meet a node that uses its disk, so no \

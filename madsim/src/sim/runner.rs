@@ -7,7 +7,7 @@ use std::task::Poll;
 use std::time::Duration;
 use std::{env, mem, thread};
 
-use afterimage_disk::__private::{FileAccess, begin_run, take_escape, watch_real_files};
+use afterimage_disk::__private::{begin_run, take_escape, without_real_changes};
 use afterimage_disk::panics::caught;
 use afterimage_disk::{parallel, rng};
 use madsim::runtime::{Builder, Runtime};
@@ -139,7 +139,8 @@ impl Test {
         self
     }
 
-    /// Passes even if the test changes real files, such as a log file.
+    /// Lets the test change real files, such as a log file. On Linux, that is otherwise refused, and
+    /// fails the test.
     pub fn allow_real_io(mut self) -> Self {
         self.allows_real_io = true;
         self
@@ -178,24 +179,22 @@ impl Test {
         let plan = replayed.clone().unwrap_or_default();
         let limit = settings.time_limit.unwrap_or(self.time_limit);
         // A fresh thread for each run: std draws the keys of its hash maps once per thread.
-        let run_once =
-            |seed, log, limit| on_new_thread(|| self.simulate(&settings, seed, log, limit, &body));
+        let run_once = |seed, log, limit| {
+            let run = || on_new_thread(|| self.simulate(&settings, seed, log, limit, &body));
+            if self.allows_real_io {
+                return Ok(run());
+            }
+            without_real_changes(run).map_err(|error| Error::RealIo {
+                seed,
+                why: error.to_string(),
+            })
+        };
         let run_seed = |seed| {
             let mut log = Log::new(plan.clone());
             log.is_verbose = is_replay;
-            let run = if self.allows_real_io {
-                run_once(seed, log, limit)
-            } else {
-                let watched = watch_real_files(FileAccess::Change, || run_once(seed, log, limit));
-                let (run, files) = watched.map_err(|error| Error::Unwatched(error.to_string()))?;
-                if run.panic.is_none() && !files.is_empty() {
-                    let files = files.to_string();
-                    return Err(Error::RealWrites { seed, files });
-                }
-                run
-            };
+            let run = run_once(seed, log, limit)?;
             if settings.check && run.panic.is_none() {
-                let again = run_once(seed, Log::new(plan.clone()), limit);
+                let again = run_once(seed, Log::new(plan.clone()), limit)?;
                 if again.panic.is_some() || again.log.digest() != run.log.digest() {
                     return Err(Error::Nondeterministic(seed));
                 }
@@ -220,7 +219,8 @@ impl Test {
             for run in parallel::map(jobs, batch, run_seed) {
                 let (seed, run) = run?;
                 if run.panic.is_some() {
-                    let again = |log, limit| run_once(seed, log, limit);
+                    let again =
+                        |log, limit| run_once(seed, log, limit).unwrap_or_else(Run::refused);
                     let shrink_runs = match replayed {
                         Some(_) => 0,
                         None if run.is_over_time => self.shrink_runs / 20,
@@ -443,6 +443,18 @@ pub(super) struct Run {
 }
 
 impl Run {
+    /// A repetition of a failing seed that has tried to change a real file. It fails in another way.
+    fn refused(error: Error) -> Run {
+        Run {
+            panic: Some(error.to_string()),
+            stats: Stats::default(),
+            log: Log::default(),
+            elapsed: Duration::ZERO,
+            is_over_time: false,
+            has_struck: false,
+        }
+    }
+
     /// The number of random faults, steps and power cuts with losses. A random cut counts once.
     pub fn faults(&self) -> usize {
         let names = self.log.taken.iter().map(|choice| match choice {

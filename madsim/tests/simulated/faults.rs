@@ -65,7 +65,7 @@ fn a_disk_is_full_until_the_limit_is_lifted() {
 #[test]
 fn a_hang_holds_up_operations_until_it_ends() {
     const LONG: Duration = Duration::from_secs(1000);
-    Test::new().seeds(3).run(|| async {
+    Test::new().allow_unfired_faults().seeds(3).run(|| async {
         let node = Node::new();
         let ends: [&dyn Fn(); 2] = [&|| node.disk.thaw(), &stop_faults];
         for end in ends {
@@ -82,7 +82,7 @@ fn a_hang_holds_up_operations_until_it_ends() {
 #[test]
 fn synchronous_work_takes_the_time_that_it_spends() {
     const SECOND: Duration = Duration::from_secs(1);
-    Test::new().seeds(1).run(|| async {
+    Test::new().allow_unfired_faults().seeds(1).run(|| async {
         fs::write("file", "data").await.unwrap();
         compute(|| [SECOND; 2].map(spend)).await;
         assert_eq!(TimeHandle::current().elapsed().as_secs(), 2);
@@ -153,43 +153,51 @@ fn operations_take_simulated_time() {
     let exactly = |micros| Duration::from_micros(micros)..=Duration::from_micros(micros);
     let disks = DiskConfig::new().latency(exactly(1000));
     let disks = disks.sync_latency(exactly(100_000));
-    Test::new().seeds(3).disks(disks).run(|| async {
-        let file = fs::File::create("a").await.unwrap();
-        assert_eq!(millis(fs::rename("a", "b")).await, 1);
-        assert_eq!(millis(file.sync_all()).await, 100);
-        let disk = disk().await;
-        let work = blocking(move || {
-            disk.create_dir(Path::new("dir"))?;
-            disk.sync_dir(Path::new("."))
-        });
-        assert_eq!(millis(work).await, 1 + 1 + 100);
+    Test::new()
+        .allow_unfired_faults()
+        .seeds(3)
+        .disks(disks)
+        .run(|| async {
+            let file = fs::File::create("a").await.unwrap();
+            assert_eq!(millis(fs::rename("a", "b")).await, 1);
+            assert_eq!(millis(file.sync_all()).await, 100);
+            let disk = disk().await;
+            let work = blocking(move || {
+                disk.create_dir(Path::new("dir"))?;
+                disk.sync_dir(Path::new("."))
+            });
+            assert_eq!(millis(work).await, 1 + 1 + 100);
 
-        // Less than the millisecond that madsim's `sleep` takes.
-        let config = DiskConfig::new().latency(exactly(100));
-        NodeDisk::of(madsim::plugin::node()).configure(config);
-        assert_eq!(millis(fs::rename("b", "c")).await, 0);
-    });
+            // Less than the millisecond that madsim's `sleep` takes.
+            let config = DiskConfig::new().latency(exactly(100));
+            NodeDisk::of(madsim::plugin::node()).configure(config);
+            assert_eq!(millis(fs::rename("b", "c")).await, 0);
+        });
 }
 
 #[test]
 fn a_cancelled_call_is_still_carried_out() {
     let latency = Duration::from_secs(1);
     let disks = DiskConfig::new().latency(latency..=latency);
-    Test::new().seeds(10).disks(disks).run(|| async {
-        let short = Duration::from_millis(1);
-        assert!(timeout(short, fs::write("file", "abcdef")).await.is_err());
-        sleep(3 * latency).await;
+    Test::new()
+        .allow_unfired_faults()
+        .seeds(10)
+        .disks(disks)
+        .run(|| async {
+            let short = Duration::from_millis(1);
+            assert!(timeout(short, fs::write("file", "abcdef")).await.is_err());
+            sleep(3 * latency).await;
 
-        let mut options = fs::OpenOptions::new();
-        let mut file = options.read(true).write(true).open("file").await.unwrap();
-        assert!(timeout(short, file.read(&mut [0; 4])).await.is_err());
-        // No byte of that read is skipped, by the next read or by a write.
-        assert_eq!(file.read_u8().await.unwrap(), b'a');
-        file.write_all(b"X").await.unwrap();
-        drop(file);
-        sleep(2 * latency).await;
-        assert_eq!(fs::read("file").await.unwrap(), b"aXcdef");
-    });
+            let mut options = fs::OpenOptions::new();
+            let mut file = options.read(true).write(true).open("file").await.unwrap();
+            assert!(timeout(short, file.read(&mut [0; 4])).await.is_err());
+            // No byte of that read is skipped, by the next read or by a write.
+            assert_eq!(file.read_u8().await.unwrap(), b'a');
+            file.write_all(b"X").await.unwrap();
+            drop(file);
+            sleep(2 * latency).await;
+            assert_eq!(fs::read("file").await.unwrap(), b"aXcdef");
+        });
 }
 
 #[test]

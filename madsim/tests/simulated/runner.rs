@@ -129,7 +129,8 @@ fn a_test_that_writes_to_the_real_disk_is_blind() {
             // Unlike `eprintln!`, this is not captured by the harness.
             std::io::stderr().write_all(b" ").unwrap();
             if madsim::runtime::Handle::current().seed() >= real_from_seed {
-                change(&real).unwrap();
+                // A service may ignore the error.
+                let _ = change(&real);
             }
         }
     };
@@ -141,12 +142,14 @@ fn a_test_that_writes_to_the_real_disk_is_blind() {
         |path| std::fs::remove_file(path),
         |path| std::fs::File::create(path).map(drop),
     ];
+    std::fs::write(&real, "real").unwrap();
     for change in changes {
         let error = test.try_run(|| save(2, change)).unwrap_err();
         assert!(
-            matches!(&error, Error::RealWrites { seed: 2, files } if files.contains("/real")),
+            matches!(&error, Error::RealIo { seed: 2, why } if why.contains("/real")),
             "{error}"
         );
+        assert_eq!(std::fs::read(&real).unwrap(), b"real");
     }
     assert_eq!(test.try_run(|| save(3, write)).unwrap().seeds, 3);
     let allowed = test.allow_real_io().try_run(|| save(0, write)).unwrap();

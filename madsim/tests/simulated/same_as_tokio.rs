@@ -29,7 +29,7 @@ fn the_same_calls_give_the_same_results() {
         let root = dir.path().canonicalize().unwrap();
         let real = runtime.block_on(real::calls::run(&root, seed));
         let simulated = Mutex::new(Vec::new());
-        Test::new().seeds(1).run(|| async {
+        Test::new().allow_unfired_faults().seeds(1).run(|| async {
             let root = Path::new("/tmp/test");
             afterimage_madsim::fs::create_dir_all(root).await.unwrap();
             // Spawned, which also shows that the futures are `Send`.

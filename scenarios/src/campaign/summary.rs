@@ -143,6 +143,9 @@ fn print_stats(
             row(name, &counts(causes, |_| true))?;
         }
     }
+    if let Some(what) = afterimage_sim::__private::exemption_of_protocol() {
+        row("untested", what)?;
+    }
     row("faults", &counts(&totals.faults, |_| true))?;
     if totals.programs.is_some() {
         return row("effective", &kinds(&totals.kinds));

@@ -6,7 +6,7 @@ use super::subject::{Budgets, ExternalSubject, Subject};
 use crate::execute::engine::ENGINE;
 use crate::execute::protocol::run_cluster;
 use crate::execute::single;
-use crate::execute::watchdog::{self, run_fresh};
+use crate::execute::watchdog::{self, RealIo, run_fresh};
 use crate::model::memory::{RunMemory, TraceSink};
 use crate::model::mutants::MutantInfo;
 use crate::model::outcome::Refusal;
@@ -92,7 +92,8 @@ impl Runner {
         let runner = self.clone();
         let run =
             move |plan: &Plan, options: &RunOptions, _: &TraceSink| runner.run_here(plan, options);
-        run_fresh(run, plan, options, &mut |_| {}).unwrap_or_else(|why| self.given_up(plan, why))
+        run_fresh(run, plan, options, self.real_io(), &mut |_| {})
+            .unwrap_or_else(|why| self.given_up(plan, why))
     }
 
     /// Like [`Runner::run_with`], but the outcome of a long run has only the end of its trace.
@@ -107,7 +108,15 @@ impl Runner {
         let run = move |plan: &Plan, options: &RunOptions, sink: &TraceSink| {
             runner.execute(plan, options, Some(sink))
         };
-        run_fresh(run, plan, options, &mut on_text).unwrap_or_else(|why| self.given_up(plan, why))
+        run_fresh(run, plan, options, self.real_io(), &mut on_text)
+            .unwrap_or_else(|why| self.given_up(plan, why))
+    }
+
+    fn real_io(&self) -> RealIo {
+        match self.subject {
+            Subject::Protocol(protocol) if !protocol.allows_real_io => RealIo::Refused,
+            _ => RealIo::Allowed,
+        }
     }
 
     /// The outcome of a run that has panicked or hung. External members run in processes of their own, so

@@ -7,11 +7,13 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 
+use afterimage_disk::__private::without_real_changes;
 use afterimage_engine::NodeId;
 
 use crate::execute::abort;
 use crate::execute::ambient::Ambient;
 use crate::model::memory::TraceSink;
+use crate::model::outcome::Refusal;
 use crate::model::run_options::RunOptions;
 use crate::model::verdict::{Invariant, Verdict};
 use crate::model::{Finding, Outcome, Plan};
@@ -41,6 +43,13 @@ struct Calls {
 /// The run on this thread is not hung as long as `position` keeps changing.
 pub fn report_progress(position: u64) {
     CALLS.with_borrow(|calls| calls.progress.store(position, Ordering::Relaxed));
+}
+
+/// What becomes of a run's changes of real files.
+#[derive(Clone, Copy)]
+pub(crate) enum RealIo {
+    Allowed,
+    Refused,
 }
 
 enum FromRun {
@@ -135,9 +144,10 @@ pub(crate) fn run_fresh(
     run: impl FnOnce(&Plan, &RunOptions, &TraceSink) -> Outcome + Send + 'static,
     plan: &Plan,
     options: RunOptions,
+    real_io: RealIo,
     on_text: &mut dyn FnMut(&str),
 ) -> Result<Outcome, String> {
-    run_within(CALL_MAX, run, plan, options, on_text)
+    run_within(CALL_MAX, run, plan, options, real_io, on_text)
 }
 
 fn run_within(
@@ -145,6 +155,7 @@ fn run_within(
     run: impl FnOnce(&Plan, &RunOptions, &TraceSink) -> Outcome + Send + 'static,
     plan: &Plan,
     options: RunOptions,
+    real_io: RealIo,
     on_text: &mut dyn FnMut(&str),
 ) -> Result<Outcome, String> {
     // Here, so that the wait for another run does not look like a hang.
@@ -153,14 +164,26 @@ fn run_within(
     let calls = Arc::new(Calls::default());
     let (own_plan, own_calls) = (plan.clone(), calls.clone());
     let body = move || {
-        CALLS.set(own_calls);
-        let _ambient = Ambient::of_run(own_plan.seed);
         // Sending fails if the run was given up meanwhile.
         let text_sender = sender.clone();
         let sink: TraceSink =
             Arc::new(move |offset, text| _ = text_sender.send(FromRun::Text(offset, text)));
-        let work = || panics::caught(|| run(&own_plan, &options, &sink));
-        let result = abort::naming_plan(&own_plan, options.mutant, work);
+        let run_here = || {
+            CALLS.set(own_calls);
+            let _ambient = Ambient::of_run(own_plan.seed);
+            let work = || panics::caught(|| run(&own_plan, &options, &sink));
+            abort::naming_plan(&own_plan, options.mutant, work)
+        };
+        let result = match real_io {
+            RealIo::Allowed => run_here(),
+            RealIo::Refused => without_real_changes(run_here).unwrap_or_else(|error| {
+                let why = format!(
+                    "{error}. Use `start.host.fs`, or `afterimage_libc::mount` for `std::fs` and C \
+                     libraries. If the members keep no data in real files, set `Member::ALLOWS_REAL_IO`"
+                );
+                Ok(Outcome::refused(own_plan.clone(), Refusal::of_setup(why, Vec::new())))
+            }),
+        };
         let _ = sender.send(FromRun::Ended(Box::new(result)));
     };
     let name = format!("seed-{:#x}", plan.seed);
@@ -236,7 +259,14 @@ mod tests {
         }
         let plan = "plan 1\nscenario raft-3".parse().expect("a plan");
         let options = RunOptions::default();
-        let report = run_within(Duration::from_secs(1), hangs, &plan, options, &mut |_| {});
+        let report = run_within(
+            Duration::from_secs(1),
+            hangs,
+            &plan,
+            options,
+            RealIo::Allowed,
+            &mut |_| {},
+        );
         assert_eq!(report.unwrap_err(), "n2: `handle` does not return");
     }
 }

@@ -9,6 +9,9 @@ use crate::model::member::erased::{FactoryOf, MemberFactory};
 use crate::model::mutants::MutantInfo;
 use crate::model::plan::NodeSetup;
 
+/// What a report says is not tested, for a protocol with that exemption.
+pub(crate) const REAL_IO_ALLOWED: &str = "data in real files (`Member::ALLOWS_REAL_IO`)";
+
 /// An implementation of [`Member`] as a value. The fields are named after its constants.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Protocol {
@@ -22,6 +25,7 @@ pub(crate) struct Protocol {
     pub ordered: bool,
     pub panics_on_io_error: bool,
     pub keeps_client_contract: bool,
+    pub allows_real_io: bool,
     /// Whether it is a user's protocol, and not the engine.
     pub is_foreign: bool,
     /// Called once for each run. Only the engine has a use for the argument.
@@ -41,6 +45,7 @@ impl Protocol {
                 ordered: M::ORDERED,
                 panics_on_io_error: M::PANICS_ON_IO_ERROR,
                 keeps_client_contract: M::KEEPS_CLIENT_CONTRACT,
+                allows_real_io: M::ALLOWS_REAL_IO,
                 is_foreign: true,
                 factory: |_| Box::new(FactoryOf::<M>(PhantomData)),
             }
@@ -64,6 +69,11 @@ pub(crate) static CUSTOM: OnceLock<Protocol> = OnceLock::new();
 /// The protocol that `run::set_protocol` has set; `None`: the engine is tested.
 pub(crate) fn custom() -> Option<&'static Protocol> {
     CUSTOM.get()
+}
+
+/// What the reports of the command line must say is not tested of the user's protocol.
+pub fn exemption_of_protocol() -> Option<&'static str> {
+    custom()?.allows_real_io.then_some(REAL_IO_ALLOWED)
 }
 
 #[cfg(test)]

@@ -166,11 +166,12 @@ fn availability_without_a_majority_to_spare_is_not_a_pass() {
 }
 
 /// A correct member that also saves to a real file.
-struct Bypassing(Replica);
+struct Bypassing<const IS_ALLOWED: bool>(Replica);
 
 const REAL_FILE: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/bypassing");
 
-impl Member for Bypassing {
+impl<const IS_ALLOWED: bool> Member for Bypassing<IS_ALLOWED> {
+    const ALLOWS_REAL_IO: bool = IS_ALLOWED;
     const NAME: &'static str = "bypassing";
     type Message = Message;
 
@@ -192,10 +193,14 @@ impl Member for Bypassing {
 
 #[test]
 #[cfg(target_os = "linux")]
+#[allow(clippy::disallowed_methods, reason = "it looks at the real file")]
 fn a_campaign_whose_members_change_a_real_file_is_blind() {
+    std::fs::write(REAL_FILE, "real").unwrap();
     let campaign = Campaign::new().seeds(3);
-    let failure = campaign.run::<Bypassing>().failure.unwrap();
+    let failure = campaign.run::<Bypassing<false>>().failure.unwrap();
     assert_eq!(failure.verdict, Verdict::Vacuous);
     assert!(failure.what.contains("/bypassing"), "{failure}");
-    campaign.allow_real_io().run::<Bypassing>().assert();
+    assert_eq!(std::fs::read(REAL_FILE).unwrap(), b"real");
+    campaign.run::<Bypassing<true>>().assert();
+    assert_eq!(std::fs::read(REAL_FILE).unwrap(), b"vote");
 }

@@ -211,8 +211,8 @@ impl Explore {
         self
     }
 
-    /// On Linux, a test fails as vacuous if the recovery uses a real file that the workload has
-    /// changed. Allow this if the store keeps no data there.
+    /// On Linux, a closure can't change a real file, and the attempt fails the test as vacuous. Allow
+    /// it if the store keeps no data there, as with a log file.
     pub fn allow_real_io(mut self, allow: bool) -> Self {
         self.allow_real_io = allow;
         self

@@ -25,7 +25,6 @@ use crate::explore::point::{CrashKind, Place, Point, RecoveryRun};
 use crate::explore::search::{
     Bounds, Counts, FailedRecovery, Known, SystemUnderTest, search_beyond,
 };
-use crate::real_io::FileAccess;
 use crate::rng::SimRng;
 use crate::{interposer, parallel};
 
@@ -175,7 +174,7 @@ impl<'a> StoreUnderTest<'a> {
     /// The whole exploration.
     pub fn run(&self) -> Explored {
         let mut counts = Counts::default();
-        let verdict = self.verdict(&mut counts);
+        let verdict = vacuity::on_simulated_disk(self, || self.verdict(&mut counts)).flatten();
         self.explored(counts, verdict)
     }
 
@@ -236,6 +235,11 @@ impl<'a> StoreUnderTest<'a> {
 
     /// Only this series, from a replay key.
     pub fn replayed(&self, series: &Series, course: Option<u16>) -> Explored {
+        vacuity::on_simulated_disk(self, || self.replay(series, course))
+            .unwrap_or_else(|failure| self.explored(Counts::default(), Err(failure)))
+    }
+
+    fn replay(&self, series: &Series, course: Option<u16>) -> Explored {
         let replay = Replay::of(&self.suppressing(Suppressed::Nothing), series);
         let misfit = replay.misfit(series, course).map(|why| {
             Failure::without_replay(
@@ -274,12 +278,10 @@ impl<'a> StoreUnderTest<'a> {
 
     /// Runs the workload without a crash, and fails if a search would mean nothing.
     pub fn begin(&self, limits: &mut Vec<&'static str>) -> Result<ProcessRun, Failure> {
-        let (workload, changed) = vacuity::watch(self, FileAccess::Change, || {
-            self.run_process(&self.new_disk(), Role::Workload, &[])
-        })?;
+        let workload = self.run_process(&self.new_disk(), Role::Workload, &[]);
         self.check_workload(&workload)?;
         limits.extend(workload.failure().map(|_| coverage::REST_OF_WORKLOAD));
-        limits.extend(vacuity::before_search(self, &workload, changed)?);
+        limits.extend(vacuity::before_search(self, &workload)?);
         Ok(workload)
     }
 

@@ -9,7 +9,7 @@ use crate::disk::{OpKind, OpOutcome, OpRecord, SimFs};
 use crate::explore::search::Counts;
 use crate::lines::wrapped;
 use crate::numbers::plural;
-use crate::real_io::{FileAccess, RealFiles, watch_real_files};
+use crate::real_io::without_real_changes;
 
 const NOT_SIMULATED: &str = "Only `afterimage_disk::std_fs` and the `Fs` that the closures are \
     given reach the simulated disk. If the store imports `std_fs` under `cfg(test)`, the test must \
@@ -37,16 +37,18 @@ pub(super) fn hint(workload: &ProcessRun) -> String {
     }
 }
 
-/// Runs a closure of the test, and returns the real files to which it has this access.
-pub(super) fn watch<T: Send>(
+/// Runs `work`, which calls the test's closures. Fails if those try to change a real file.
+pub(super) fn on_simulated_disk<T: Send>(
     under_test: &StoreUnderTest<'_>,
-    access: FileAccess,
     work: impl FnOnce() -> T + Send,
-) -> Result<(T, RealFiles), Failure> {
+) -> Result<T, Failure> {
     if under_test.explore.allow_real_io {
-        return Ok((work(), RealFiles::default()));
+        return Ok(work());
     }
-    watch_real_files(access, work).map_err(|error| vacuous(&error.to_string(), ""))
+    let remedy = format!(
+        "{NOT_SIMULATED} If the store keeps no data in real files, set `Explore::allow_real_io`."
+    );
+    without_real_changes(work).map_err(|error| vacuous(&error.to_string(), &remedy))
 }
 
 /// Fails if the store's files are elsewhere. A search would then report crashes that mean nothing.
@@ -54,7 +56,6 @@ pub(super) fn watch<T: Send>(
 pub(super) fn before_search(
     under_test: &StoreUnderTest<'_>,
     workload: &ProcessRun,
-    changed: RealFiles,
 ) -> Result<Option<&'static str>, Failure> {
     if !workload.ops.iter().any(is_change) {
         let acks = plural(workload.acks.len() as u64, "acknowledgement");
@@ -63,27 +64,10 @@ pub(super) fn before_search(
             not_simulated(under_test),
         ));
     }
-    if changed.is_empty() {
-        return Ok(under_test
-            .explore
-            .allow_real_io
-            .then_some(coverage::REAL_FILES));
-    }
-    let end = workload.points.last().expect("the last point is the end");
-    let check = || process::check(under_test, &end.disk.fork(), end.promised);
-    let (_, used) = watch(under_test, FileAccess::Use, check)?;
-    let files = changed.among(&used);
-    if files.is_empty() {
-        return Ok(None);
-    }
-    let name = under_test.recovery_name();
-    Err(vacuous(
-        &format!("the workload writes outside the simulated disk, and the {name} reads there"),
-        &format!(
-            "Both use {files}, and no crash affects a real file. {NOT_SIMULATED} If the store keeps \
-             no data there, set `Explore::allow_real_io`."
-        ),
-    ))
+    Ok(under_test
+        .explore
+        .allow_real_io
+        .then_some(coverage::REAL_FILES))
 }
 
 /// Fails if the check could not have failed. Otherwise returns what is untested.

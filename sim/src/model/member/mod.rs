@@ -83,6 +83,10 @@ pub trait Member: Sized + 'static {
     /// [`Reply::NotLeader`] only if the request has no effect. Both are then checked.
     const KEEPS_CLIENT_CONTRACT: bool = false;
 
+    /// Whether it may change real files, such as a log file. On Linux that is otherwise refused, and
+    /// the run is vacuous, because no power cut would reach the data in such a file.
+    const ALLOWS_REAL_IO: bool = false;
+
     /// The name of [`Member::invariant`] in verdicts and reports.
     const INVARIANT_NAME: &'static str = crate::model::rule::OWN_INVARIANT;
 
