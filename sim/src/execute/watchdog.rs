@@ -2,8 +2,9 @@
 //! a verdict.
 
 use std::cell::RefCell;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, OnceLock, mpsc};
 use std::thread;
 use std::time::Duration;
 
@@ -38,6 +39,8 @@ struct Calls {
     latest: AtomicU64,
     /// See [`report_progress`].
     progress: AtomicU64,
+    /// The directory of the run's thread below `/proc`, where there is one.
+    thread: OnceLock<PathBuf>,
 }
 
 /// The run on this thread is not hung as long as `position` keeps changing.
@@ -67,9 +70,18 @@ struct Watcher {
     call_since: u64,
     progress: u64,
     progress_since: u64,
+    /// The timeouts that were not counted, because the run was waiting for a processor.
+    excused_s: u64,
 }
 
 impl Watcher {
+    /// Whether a busy machine accounts for another second. The run has waited so long for a processor.
+    fn excuses(&mut self, waited: Duration) -> bool {
+        let is_excused = waited.as_secs() > self.excused_s;
+        self.excused_s += u64::from(is_excused);
+        is_excused
+    }
+
     /// Another second has passed. Returns why the run must be given up.
     fn tick(&mut self, calls: &Calls, call_max: Duration) -> Option<String> {
         self.second += 1;
@@ -128,6 +140,17 @@ pub(crate) fn watched<T>(node: NodeId, function: Function, call: impl FnOnce() -
 }
 
 impl Calls {
+    /// How long the run's thread was ready but not running. `None` where the kernel does not say.
+    fn waited_for_processor(&self) -> Option<Duration> {
+        let path = Path::new("/proc")
+            .join(self.thread.get()?)
+            .join("schedstat");
+        let times_ns = std::fs::read_to_string(path).ok()?;
+        Some(Duration::from_nanos(
+            times_ns.split(' ').nth(1)?.parse().ok()?,
+        ))
+    }
+
     /// The `count` and the name of the current call, if there is one.
     fn current(&self) -> Option<(u64, String)> {
         let count = self.count.load(Ordering::Relaxed);
@@ -169,6 +192,9 @@ fn run_within(
         let sink: TraceSink =
             Arc::new(move |offset, text| _ = text_sender.send(FromRun::Text(offset, text)));
         let run_here = || {
+            if let Ok(thread) = Path::new("/proc/thread-self").read_link() {
+                own_calls.thread.get_or_init(|| thread);
+            }
             CALLS.set(own_calls);
             let _ambient = Ambient::of_run(own_plan.seed);
             let work = || panics::caught(|| run(&own_plan, &options, &sink));
@@ -204,7 +230,9 @@ fn run_within(
                 on_text(&text);
             }
             Err(mpsc::RecvTimeoutError::Timeout) => {
-                if let Some(detail) = watcher.tick(&calls, call_max) {
+                if !watcher.excuses(calls.waited_for_processor().unwrap_or_default())
+                    && let Some(detail) = watcher.tick(&calls, call_max)
+                {
                     break detail;
                 }
             }
@@ -228,6 +256,18 @@ pub(crate) fn failed(plan: &Plan, detail: String) -> Outcome {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_wait_for_a_processor_does_not_count() {
+        for (waited_ms_per_s, counted) in [(0, 100), (500, 50), (900, 10)] {
+            let mut watcher = Watcher::default();
+            let waited = (1..=100).map(|second| Duration::from_millis(second * waited_ms_per_s));
+            assert_eq!(
+                waited.filter(|waited| !watcher.excuses(*waited)).count(),
+                counted
+            );
+        }
+    }
 
     #[test]
     fn only_a_run_without_progress_is_given_up() {
