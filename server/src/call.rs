@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::config::validate_address;
+use crate::founding::{FOUNDERS_MAX, Tickets};
 use crate::wire::{self, Fields, Version, WireError};
 use crate::{Error, NodeId, REQUEST_BYTES_MAX, Status, rt};
 
@@ -63,6 +64,8 @@ pub enum Call {
     /// Nobody waits any longer for the call with this number on a shared connection. That call still
     /// gets its one answer, and this gets none.
     Withdraw(u64),
+    /// Only a server whose status has had a ticket gets this call, so it needs no new version.
+    Found(Tickets),
 }
 
 impl Call {
@@ -84,6 +87,9 @@ impl Call {
                 Err(format!("the client ID {client} is reserved"))
             }
             Call::AddLearner(_, address) => validate_address(address),
+            Call::Found(tickets) if tickets.0.len() > FOUNDERS_MAX => {
+                Err(format!("a call founds at most {FOUNDERS_MAX} servers"))
+            }
             _ => Ok(()),
         }
     }
@@ -131,7 +137,11 @@ impl Call {
         self.is_change()
             || matches!(
                 self,
-                Call::Snapshot { .. } | Call::BeginBackup | Call::NextPiece | Call::Compare
+                Call::Snapshot { .. }
+                    | Call::BeginBackup
+                    | Call::NextPiece
+                    | Call::Compare
+                    | Call::Found(_)
             )
     }
 
@@ -140,7 +150,7 @@ impl Call {
         match self {
             Call::Command { .. } | Call::Read(_) | Call::Status => Version::V1,
             Call::Compare => Version::V5,
-            Call::Withdraw(_) => Version::V6,
+            Call::Withdraw(_) | Call::Found(_) => Version::V6,
             _ if self.is_change() => Version::V1,
             _ if self.needs_sessions() => Version::V2,
             _ => Version::V4,
@@ -154,7 +164,7 @@ impl Call {
 
     /// The error for a call that was sent and not answered.
     pub fn unanswered(&self) -> fn(String) -> Error {
-        if self.is_command() || self.is_change() {
+        if self.is_command() || self.is_change() || matches!(self, Call::Found(_)) {
             Error::Unknown
         } else {
             Error::Unavailable

@@ -1,13 +1,15 @@
 //! Which cluster a server belongs to, and what its peers have said about theirs.
 //!
 //! The founders tell clusters apart from the first start on. The ID also does if the same founders
-//! begin again on empty disks. A leader draws it and commits it (`core/upgrade.rs`). It is announced
-//! only once it is committed, so a server that has none yet may take it from any peer.
+//! begin again on empty disks. A founding by a call fixes the ID (`founding.rs`). After an offline
+//! founding, a leader draws the ID and commits it (`core/upgrade.rs`). That ID is announced only once
+//! it is committed, so a server that has none yet may take it from any peer.
 //!
 //! A restored cluster has its ID from the start, and each member stores it before its first entry. So
 //! a log without an ID is that of another cluster.
 //!
-//! Only entries tie a server to a cluster. Until then a peer can put it right (`correction.rs`).
+//! Servers of different clusters refuse each other, and change nothing. The one exception is a server
+//! without entries between a restored cluster and another (`correction.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -17,7 +19,9 @@ use afterimage_engine::__private::LaterRule;
 use tokio::sync::Notify;
 
 use crate::addresses::PEERS_MAX;
+use crate::call::Answer;
 use crate::correction::{Correction, Corrections};
+use crate::founding::Tickets;
 use crate::wire::{Field, Fields, WireError};
 use crate::{Membership, NodeId, lock, rt};
 
@@ -41,6 +45,8 @@ fn is_restored(id: Option<u64>) -> bool {
 pub struct Origin {
     /// Empty for a server that joined later.
     pub founders: Vec<u64>,
+    /// One for each of the founders, if a call has made this server a founder.
+    pub tickets: Vec<u64>,
     pub cluster_id: Option<u64>,
     /// The version of its file `identity`. No program that lacks this version opens its directory.
     pub format: u8,
@@ -50,6 +56,7 @@ impl Origin {
     pub fn to_fields(&self) -> Fields {
         Fields::default()
             .with(Field::Founders, &self.founders)
+            .with(Field::Tickets, &self.tickets)
             .with(Field::ClusterId, &self.cluster_id)
             .with(Field::Format, &self.format)
     }
@@ -58,10 +65,20 @@ impl Origin {
     pub fn from_fields(fields: &Fields) -> Result<Option<Self>, WireError> {
         let origin = Origin {
             founders: fields.get(Field::Founders)?,
+            tickets: fields.get(Field::Tickets)?,
             cluster_id: fields.get(Field::ClusterId)?,
             format: fields.get(Field::Format)?,
         };
         Ok((origin.format > 0).then_some(origin))
+    }
+
+    fn founding(&self) -> Option<Tickets> {
+        let pairs = self
+            .founders
+            .iter()
+            .copied()
+            .zip(self.tickets.iter().copied());
+        (!self.tickets.is_empty()).then(|| Tickets(pairs.collect()))
     }
 
     /// Why the two are of different clusters, if they are.
@@ -77,33 +94,6 @@ impl Origin {
         let ids = [self.cluster_id?, other.cluster_id?];
         (ids[0] != ids[1] && LaterRule::ClusterIdsAreCompared.is_kept())
             .then(|| ids.map(|id| format!("the cluster ID {id:016x}")))
-    }
-}
-
-/// What a peer's word counts for, if it differs from a server that has no entries.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Standing {
-    /// It leads and has opened the connection, so the receiver is its member or is being added.
-    pub is_leader: bool,
-    /// Its members are no longer the founders, and the receiver is one of them.
-    lists_receiver: bool,
-    is_unused: bool,
-}
-
-impl Standing {
-    pub fn add_to(self, fields: Fields) -> Fields {
-        fields
-            .with(Field::IsLeader, &self.is_leader)
-            .with(Field::ListsReceiver, &self.lists_receiver)
-            .with(Field::IsUnused, &self.is_unused)
-    }
-
-    pub fn from_fields(fields: &Fields) -> Result<Self, WireError> {
-        Ok(Standing {
-            is_leader: fields.get(Field::IsLeader)?,
-            lists_receiver: fields.get(Field::ListsReceiver)?,
-            is_unused: fields.get(Field::IsUnused)?,
-        })
     }
 }
 
@@ -124,11 +114,14 @@ pub struct Cluster {
     peers: Mutex<BTreeMap<NodeId, Peer>>,
     /// The founders that a peer has named, if this server is one of several.
     offered_founders: Mutex<Option<Vec<u64>>>,
+    /// That of the file `identity`.
+    ticket: Mutex<Option<u64>>,
+    /// The last peer that was refused, and why, until that peer is accepted.
+    refusal: Mutex<Option<(NodeId, String)>>,
     /// Why this server has had to stop.
     mismatch: Mutex<Option<String>>,
     /// The voters and learners as of the last tick, in order.
     members: Mutex<Vec<u64>>,
-    joins: AtomicBool,
     has_founded_again: AtomicBool,
     is_used: AtomicBool,
     has_stored_id: AtomicBool,
@@ -147,9 +140,10 @@ impl Cluster {
             own: Mutex::default(),
             peers: Mutex::default(),
             offered_founders: Mutex::default(),
+            ticket: Mutex::default(),
+            refusal: Mutex::default(),
             mismatch: Mutex::default(),
             members: Mutex::default(),
-            joins: AtomicBool::new(false),
             has_founded_again: AtomicBool::new(false),
             is_used: AtomicBool::new(false),
             has_stored_id: AtomicBool::new(false),
@@ -176,21 +170,74 @@ impl Cluster {
     }
 
     /// Takes what the file `identity` durably says.
-    pub fn set_stored(&self, origin: Origin) {
+    pub fn set_stored(&self, origin: Origin, ticket: Option<u64>) {
         self.has_stored_id
             .store(origin.cluster_id.is_some(), SeqCst);
         let mut own = lock(&self.own);
+        let founded = origin.founding().map(|tickets| tickets.cluster_id());
         // A repair opens the directory again, which may have been emptied.
-        let known = own.cluster_id.filter(|_| is_restored(own.cluster_id));
+        let known = own
+            .cluster_id
+            .filter(|_| ticket.is_some() || is_restored(own.cluster_id));
         *own = Origin {
-            cluster_id: origin.cluster_id.or(known),
+            cluster_id: origin.cluster_id.or(founded).or(known),
             ..origin
         };
+        *lock(&self.ticket) = ticket;
     }
 
     /// Whether the ID must be stored before this server takes any message.
     pub fn must_store_id(&self) -> bool {
-        !self.has_stored_id.load(SeqCst) && is_restored(self.id())
+        if self.has_stored_id.load(SeqCst) {
+            return false;
+        }
+        let id = self.id();
+        is_restored(id) || (id.is_some() && lock(&self.ticket).is_some())
+    }
+
+    /// The ticket, while this server is blank.
+    pub fn ticket(&self) -> Option<u64> {
+        let knows_cluster =
+            self.is_used() || self.id().is_some() || self.offered_founders().is_some();
+        lock(&self.ticket).filter(|_| !knows_cluster)
+    }
+
+    /// The answer to a call that founds the cluster.
+    pub fn found(&self, tickets: Tickets) -> Answer {
+        if self.origin().founding().as_ref() == Some(&tickets) {
+            return Answer::Done(Vec::new());
+        }
+        if !tickets.admit(self.node, self.ticket()) {
+            return Answer::Refused(format!(
+                "node {} no longer has the empty directory that this founding is for",
+                self.node
+            ));
+        }
+        self.corrections.begin(Correction::Found(tickets));
+        Answer::Unknown("the founding is not stored yet".to_owned())
+    }
+
+    /// What keeps a server without entries from its cluster.
+    pub fn waiting(&self) -> Option<String> {
+        if self.is_used() {
+            return None;
+        }
+        if let Some((_, why)) = lock(&self.refusal).clone() {
+            return Some(format!(
+                "it has no entries, and waits for peers of its own cluster: {why}. Empty the \
+                 directory of the server that was set up wrongly"
+            ));
+        }
+        let text = if self.ticket().is_some() {
+            "its directory is empty, and it waits for a member of its cluster to call. Begin a new \
+             cluster with `Client::found` or `afterimage-admin found`. If all disks are lost, restore \
+             a backup"
+        } else if self.origin().founders.is_empty() {
+            "it has no entries, and waits for the leader of its cluster"
+        } else {
+            return None;
+        };
+        Some(text.to_owned())
     }
 
     pub fn id(&self) -> Option<u64> {
@@ -206,15 +253,6 @@ impl Cluster {
         }
     }
 
-    pub fn standing(&self, receiver: NodeId) -> Standing {
-        let (founders, members) = (self.origin().founders, lock(&self.members));
-        Standing {
-            is_leader: false,
-            lists_receiver: *members != founders && members.contains(&receiver.0),
-            is_unused: !self.is_used(),
-        }
-    }
-
     /// Whether this is a joiner between a restored cluster and another. Both may call it, and its
     /// settings are not to blame.
     fn is_contested(&self, other: &Origin) -> bool {
@@ -225,39 +263,25 @@ impl Cluster {
             is_restored(one.cluster_id)
                 && (one.mismatch(other).is_some() || other.founders.len() > 1)
         };
-        self.joins.load(SeqCst)
-            && !self.is_used()
-            && pairs.iter().any(differ)
-            && LaterRule::JoinersFollowTheLeader.is_kept()
+        !self.is_used() && pairs.iter().any(differ) && LaterRule::JoinersFollowTheLeader.is_kept()
     }
 
     /// What this server must change to be of the peer's cluster, if it should.
-    pub fn correction(
-        &self,
-        peer: NodeId,
-        other: &Origin,
-        standing: Standing,
-    ) -> Option<Correction> {
-        let (own, id) = (self.origin(), other.cluster_id.filter(|_| !self.is_used())?);
-        if self.is_contested(other) {
-            return standing.is_leader.then_some(Correction::Cluster(id));
+    /// `is_leader`: the peer leads and has called, so this server is its member or is being added.
+    pub fn correction(&self, other: &Origin, is_leader: bool) -> Option<Correction> {
+        if let Some(tickets) = other.founding()
+            && tickets.admit(self.node, self.ticket())
+        {
+            return Some(Correction::Found(tickets));
         }
-        let has_guessed_wrong = if other.founders.is_empty() {
-            // Only once: a founder that has lost its disk may not know that it is one.
-            own.founders.contains(&peer.0) && !self.corrections.has_finished_any()
-        } else {
-            !own.founders.is_empty() && own.founders != other.founders
-        };
-        let is_its_member = standing.lists_receiver && own.cluster_id.is_none_or(|own| own == id);
-        let may_learn =
-            !self.has_stored_id.load(SeqCst) && LaterRule::WipedMembersLearnTheFounders.is_kept();
-        (has_guessed_wrong && is_its_member && may_learn)
-            .then(|| Correction::Founders(self.founders_in(other).unwrap_or_default()))
+        let id = other.cluster_id?;
+        (is_leader && self.is_contested(other)).then_some(Correction::Cluster(id))
     }
 
     /// Takes what the file `identity` says after a correction, and lets peers connect again.
     pub fn set_corrected(&self, origin: Origin) {
-        self.set_stored(origin);
+        self.set_stored(origin, None);
+        *lock(&self.refusal) = None;
         lock(&self.peers).clear();
         *lock(&self.offered_founders) = None;
         self.corrections.finish();
@@ -271,12 +295,17 @@ impl Cluster {
 
     /// Checks a peer, which has no `origin` if it speaks version 1. The error says why the two must
     /// not talk.
-    pub fn meet(
-        &self,
-        peer: NodeId,
-        origin: Option<&Origin>,
-        standing: Standing,
-    ) -> Result<(), String> {
+    pub fn meet(&self, peer: NodeId, origin: Option<&Origin>) -> Result<(), String> {
+        let checked = self.check(peer, origin);
+        let mut refusal = lock(&self.refusal);
+        match &checked {
+            Ok(()) => drop(refusal.take_if(|(refused, _)| *refused == peer)),
+            Err(why) => *refusal = Some((peer, why.clone())),
+        }
+        checked
+    }
+
+    fn check(&self, peer: NodeId, origin: Option<&Origin>) -> Result<(), String> {
         let Some(origin) = origin else {
             self.remember(peer, Peer::Old);
             return self.check_old(peer);
@@ -291,9 +320,11 @@ impl Cluster {
         if let Some([own, other]) = self.origin().mismatch(origin) {
             let node = self.node;
             let why = format!("node {node} has {own}, but node {peer} has {other}");
-            // Two members of a cluster may have lost their disks. One with entries will decide.
-            let can_wait = standing.is_unused && self.id().or(origin.cluster_id).is_some();
-            if !self.is_used() && !can_wait {
+            // Founders that leave out this peer could elect a leader, whatever the peer objects. If they
+            // include the peer, stopping would let one wrong server take down the correct ones.
+            let founders = self.origin().founders;
+            let is_new_founder = !self.is_used() && self.id().is_none() && !founders.is_empty();
+            if is_new_founder && !founders.contains(&peer.0) {
                 lock(&self.mismatch).get_or_insert_with(|| why.clone());
             }
             // A sole founder that lost its disk has drawn a new ID, and a member that it once added
@@ -371,10 +402,6 @@ impl Cluster {
         *lock(&self.members) = ids;
     }
 
-    pub fn set_joins(&self, joins: bool) {
-        self.joins.store(joins, SeqCst);
-    }
-
     /// Whether this server has founded a cluster alone, while it is a member of an earlier one.
     pub fn has_founded_again(&self) -> bool {
         self.has_founded_again.load(SeqCst)
@@ -391,10 +418,10 @@ impl Cluster {
         }
     }
 
-    /// An ID shows that the cluster has committed entries. A server that has none could only win
+    /// A drawn ID shows that the cluster has committed entries. A server that has none could only win
     /// with the votes of others that have lost theirs, and would found the cluster again.
     pub fn may_campaign(&self) -> bool {
-        self.is_used() || self.id().is_none()
+        self.is_used() || self.id().is_none() || !lock(&self.own).tickets.is_empty()
     }
 
     /// The entry that switches on sessions is in the log, and may be sent on.

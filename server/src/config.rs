@@ -48,18 +48,13 @@ pub struct Config {
     pub id: NodeId,
     /// Where the log and the snapshot are. It is created if its parent exists.
     pub dir: PathBuf,
-    /// The `host:port` of this server and of the others. At the first start they are the voters,
-    /// and a server stops if it finds that they differ. Later this only gives addresses, which override those
-    /// that the cluster has stored.
+    /// The `host:port` of this server and of the others. They override the addresses that the cluster
+    /// has stored. They make nobody a member: only a founding ([`Client::found`](crate::Client::found),
+    /// [`found`](crate::found)) and [`add_learner`](crate::Client::add_learner) do.
     pub members: BTreeMap<NodeId, String>,
-    /// On an empty directory, found no cluster: wait for [`add_learner`](crate::Client::add_learner),
-    /// or for the repair of a former member. It has no effect on any other directory, so set it on
-    /// every server, and begin a cluster with [`found`](crate::found). Default: `false`.
+    /// Has no effect. On an empty directory, every server waits to be founded, added or repaired.
+    #[deprecated = "no server founds a cluster at its start, so this has no effect"]
     pub joins: bool,
-    /// Whether a server without `joins` founds a cluster on an empty directory. Otherwise it refuses
-    /// to start, which also shows a disk that is not mounted. No guarantee covers the lost disk of a
-    /// server that founds again. Default: `true`.
-    pub may_found: bool,
     /// Where to listen. Default: this server's address in `members`.
     pub listen: Option<String>,
     /// Default: [`Security::Loopback`].
@@ -126,8 +121,8 @@ impl Config {
             id,
             dir: dir.into(),
             members: collect_members(members),
+            #[expect(deprecated, reason = "every field needs a value")]
             joins: false,
-            may_found: true,
             listen: None,
             security: Security::default(),
             operators_only: false,

@@ -1,5 +1,5 @@
-//! A server without entries may have a wrong idea of its cluster. It has guessed the founders from
-//! its settings, or has believed the first peer that called, which may be left from a lost cluster.
+//! A server without entries may have to exchange its store for a new one: when it becomes a founder,
+//! and when it has believed the first peer that called, which was left from a lost cluster.
 //!
 //! `cluster.rs` decides on a correction. That ends all connections, because their handshakes no
 //! longer hold. `workers/identity.rs` then changes the directory, and the node is opened again.
@@ -9,12 +9,13 @@ use std::sync::Mutex;
 use tokio::sync::RwLock;
 use tokio_util::sync::CancellationToken;
 
+use crate::founding::Tickets;
 use crate::lock;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Correction {
-    /// These are the founders. Without any, the server goes on as a joiner.
-    Founders(Vec<u64>),
+    /// The server becomes one of these founders, and so leaves the doubt of its empty directory.
+    Found(Tickets),
     /// The server forgets its peers and its term, and joins the cluster with this ID.
     Cluster(u64),
 }
@@ -30,7 +31,6 @@ pub struct Corrections {
 struct State {
     pending: Option<Correction>,
     disconnect: CancellationToken,
-    has_finished_any: bool,
 }
 
 impl Corrections {
@@ -57,13 +57,6 @@ impl Corrections {
     }
 
     pub fn finish(&self) {
-        *lock(&self.state) = State {
-            has_finished_any: true,
-            ..State::default()
-        };
-    }
-
-    pub fn has_finished_any(&self) -> bool {
-        lock(&self.state).has_finished_any
+        *lock(&self.state) = State::default();
     }
 }

@@ -47,11 +47,11 @@ pub enum Error {
         /// What was found there.
         why: String,
     },
-    /// The server has stopped, because it met a server of another cluster with the same name
-    /// before it had any entries.
+    /// The server has stopped before its first entry, because a peer with other founders has called
+    /// it, and its own founders leave out that peer. Its directory is kept as it is.
     #[error(
-        "two clusters have one name: {0}. This server has no entries: give it the same first \
-         `members` as the others, or set `joins` and add it"
+        "two clusters have one name: {0}. This server has no entries. If its founders are the wrong \
+         ones, empty its directory: the cluster then repairs it"
     )]
     OtherCluster(String),
     /// The server has stopped, because its history has forked from its peers'. A disk was wiped or

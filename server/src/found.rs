@@ -1,4 +1,4 @@
-//! Founds a cluster as an act of its own, so that no start of a server has to.
+//! Founds a cluster offline. The caller vouches that the directory is its server's first one.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -12,8 +12,8 @@ use crate::{Error, NodeId, rt};
 /// Makes `dir` the directory of server `id`, one of the first voters of a new cluster. Call it once
 /// for each of the `founders`, before its first start, and never from a script that runs at each start.
 ///
-/// Then start every server with [`Config::joins`](crate::Config::joins). One whose directory is later
-/// lost waits for the others to repair it, and founds nothing.
+/// Nothing here can tell a new cluster from one that has lost this directory.
+/// [`Client::found`](crate::Client::found) can, and founds running servers in one call.
 ///
 /// `dir` must be missing or empty, and its parent must exist.
 pub async fn found(
@@ -33,6 +33,7 @@ pub async fn found(
     }
     let origin = Origin {
         founders,
+        tickets: Vec::new(),
         cluster_id: None,
         format: FORMAT,
     };
@@ -40,6 +41,7 @@ pub async fn found(
         cluster,
         id,
         origin,
+        ticket: None,
     };
     let fs = rt::disk().await;
     on_thread(move || {
@@ -51,7 +53,11 @@ pub async fn found(
         }
         let names = fs.list(&dir).map_err(failed())?;
         if (names.iter()).any(|name| name != TMP_NAME && name != "lost+found") {
-            return Err(Error::Refused(format!("{} is not empty", dir.display())));
+            return Err(Error::Refused(format!(
+                "{} is not empty. To found servers that have started, use `Client::found` or \
+                 `afterimage-admin found --receipt FILE`",
+                dir.display()
+            )));
         }
         let parent = dir.parent().filter(|parent| *parent != Path::new(""));
         (identity.create(&*fs, &dir))

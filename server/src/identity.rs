@@ -3,6 +3,7 @@
 //! It also keeps the first voters. The log has no entry for them, so a later change of
 //! `Config::members` would otherwise change who votes. Version 2 adds the cluster's ID, which a
 //! server needs before it can apply its log. A directory keeps version 1 until that ID is drawn.
+//! Version 3 adds the tickets of `founding.rs`, and only a file that has any is of that version.
 //!
 //! No peer can say whose directory this is, so the file has a copy beside it.
 //!
@@ -16,7 +17,7 @@ use std::path::Path;
 use afterimage_engine::fs::{FileExt, Fs, FsExt, SyncMode};
 
 use crate::cluster::Origin;
-use crate::{Config, Error, NodeId};
+use crate::{Config, Error, NodeId, rt};
 
 const NAME: &str = "identity";
 const COPY_NAME: &str = "identity.copy";
@@ -24,27 +25,30 @@ const OPENED_NAME: &str = "identity.opened";
 /// An open of the store removes what ends in `.tmp`.
 pub const TMP_NAME: &str = "identity.tmp";
 const PROGRAM: &str = "afterimage-server ";
-/// The newest version. It also covers the server's commands and snapshots.
+/// The newest version of the server's commands and snapshots, and that of a file without tickets.
 pub const FORMAT: u8 = 2;
+const WITH_TICKETS: u8 = 3;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     pub cluster: String,
     pub id: NodeId,
     pub origin: Origin,
+    /// Until the directory belongs to a cluster.
+    pub ticket: Option<u64>,
 }
 
 impl Identity {
-    pub fn new(config: &Config) -> Self {
-        let founders = config.members.keys().filter(|_| !config.joins);
+    /// That of an empty directory.
+    pub fn blank(config: &Config) -> Self {
         Identity {
             cluster: config.cluster.clone(),
             id: config.id,
             origin: Origin {
-                founders: founders.map(|id| id.0).collect(),
-                cluster_id: None,
                 format: FORMAT,
+                ..Origin::default()
             },
+            ticket: Some(rt::random()),
         }
     }
 
@@ -96,9 +100,9 @@ impl Identity {
                 "it belongs to node {} of cluster `{}`, not to node {} of cluster `{}`",
                 found.id, found.cluster, config.id, config.cluster
             ),
-            (None, Some(format)) if format > FORMAT => format!(
+            (None, Some(format)) if format > WITH_TICKETS => format!(
                 "its file `{NAME}` has the newer version {format}, but this server reads 1 to \
-                 {FORMAT}"
+                 {WITH_TICKETS}"
             ),
             (None, _) => format!("its file `{NAME}` is damaged"),
         };
@@ -181,22 +185,30 @@ impl Identity {
         fs.rename(&tmp, &dir.join(name))
     }
 
-    pub fn remove(fs: &dyn Fs, dir: &Path) -> io::Result<()> {
-        for name in [OPENED_NAME, COPY_NAME, NAME] {
-            match fs.unlink(&dir.join(name)) {
-                Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-                _ => {}
-            }
+    /// For a directory whose store was removed, and whose next store is to count as its first.
+    pub fn unmark_opened(fs: &dyn Fs, dir: &Path) -> io::Result<()> {
+        match fs.unlink(&dir.join(OPENED_NAME)) {
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+            _ => fs.sync_dir(dir),
         }
-        fs.sync_dir(dir)
     }
 
     fn text(&self) -> String {
-        let (cluster, id, format) = (&self.cluster, self.id, self.origin.format);
+        let (cluster, id) = (&self.cluster, self.id);
+        let tickets = self.ticket.iter().chain(&self.origin.tickets);
+        let tickets: String = tickets.map(|ticket| format!(" {ticket:016x}")).collect();
+        let format = if tickets.is_empty() {
+            self.origin.format
+        } else {
+            WITH_TICKETS
+        };
         let founders = self.origin.founders.iter().map(|id| format!(" {id}"));
         let founders: String = founders.collect();
         let mut text =
             format!("{PROGRAM}{format}\ncluster {cluster}\nnode {id}\nfounders{founders}\n");
+        if !tickets.is_empty() {
+            text += &format!("tickets{tickets}\n");
+        }
         if let Some(cluster_id) = self.origin.cluster_id {
             text += &format!("cluster-id {cluster_id:016x}\n");
         }
@@ -205,21 +217,29 @@ impl Identity {
     }
 
     fn parse(text: &str) -> Option<Self> {
-        let format = parse_format(text).filter(|format| (1..=FORMAT).contains(format))?;
+        let format = parse_format(text).filter(|format| (1..=WITH_TICKETS).contains(format))?;
         let mut lines = text.lines().skip(1);
         let cluster = lines.next()?.strip_prefix("cluster ")?.to_owned();
         let id = NodeId(lines.next()?.strip_prefix("node ")?.parse().ok()?);
         let founders = lines.next()?.split(' ').skip(1).map(|id| id.parse().ok());
-        let cluster_id = lines.next()?.strip_prefix("cluster-id ");
+        let founders: Vec<u64> = founders.collect::<Option<_>>()?;
+        let from_hex = |hex| u64::from_str_radix(hex, 16).ok();
+        let mut tickets = Vec::new();
+        if format == WITH_TICKETS {
+            tickets = (lines.next()?.split(' ').skip(1).map(from_hex)).collect::<Option<_>>()?;
+        }
+        let ticket = tickets.pop_if(|_| founders.is_empty());
         let origin = Origin {
-            founders: founders.collect::<Option<_>>()?,
-            cluster_id: cluster_id.and_then(|hex| u64::from_str_radix(hex, 16).ok()),
-            format,
+            founders,
+            tickets,
+            cluster_id: lines.next()?.strip_prefix("cluster-id ").and_then(from_hex),
+            format: format.min(FORMAT),
         };
         let identity = Identity {
             cluster,
             id,
             origin,
+            ticket,
         };
         // This checks the checksum too.
         (identity.text() == text).then_some(identity)

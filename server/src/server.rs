@@ -49,6 +49,8 @@ struct End {
 impl Server {
     /// Listens, recovers the directory and restores `machine`, which must be in its initial state.
     /// It already votes and reports its status during the restore. It does not wait for a leader.
+    ///
+    /// On an empty directory, the server waits to be [founded](crate::Client::found), added or repaired.
     pub async fn start(config: Config, machine: impl StateMachine) -> Result<Self, Error> {
         Server::start_on(Server::listen(&config).await?, config, machine).await
     }
@@ -327,12 +329,6 @@ fn supervise(
         } else if let Some(mismatch) = shared.cluster.mismatch() {
             cause.take_if(|cause| matches!(cause, Error::Stopped));
             cause.get_or_insert(Error::OtherCluster(mismatch));
-            if let Err(error) = workers::forget_if_new(shared.clone()).await {
-                tracing::warn!(
-                    node = shared.config.id.0,
-                    "the directory keeps its founders: {error}"
-                );
-            }
         }
         if let Some(error) = &cause {
             tracing::error!(node = shared.config.id.0, "the server has stopped: {error}");

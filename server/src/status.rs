@@ -7,6 +7,7 @@ use afterimage_engine::repair::RepairStatus;
 use afterimage_engine::{Index, Membership, NodeId, Role, Term};
 
 use crate::Comparison;
+use crate::founding::Blank;
 
 /// One server's view at one moment. It may be behind the cluster's.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,6 +64,9 @@ pub struct Status {
     /// For how long its state machine has been behind the committed entries, once that is
     /// [`Config::machine_timeout`](crate::Config::machine_timeout) or more.
     pub apply_lag: Option<Duration>,
+    /// What it waits for, while it has no entries and is no founder, or refuses a peer.
+    pub waiting: Option<String>,
+    pub(crate) blank: Option<Blank>,
     /// The indexes of the comparisons in which its digest is a vote.
     pub(crate) votes: Vec<u64>,
     pub(crate) is_disputed: bool,

@@ -1,11 +1,12 @@
 //! The fixture: servers in this process, on loopback and in a temporary directory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Cursor;
 use std::time::Duration;
 
 use afterimage_server::{
     Client, ClientConfig, Config, Index, NodeId, Server, SnapshotSource, StateMachine, Status,
+    found,
 };
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpSocket};
@@ -71,9 +72,19 @@ fn bound(address: &str) -> TcpSocket {
     socket
 }
 
+/// Makes a server without a directory a founder, with all its `members`.
+pub async fn found_if_missing(config: &Config) {
+    if !config.dir.exists() {
+        let founders = config.members.keys().copied();
+        let founded = found(&config.cluster, config.id, &config.dir, founders);
+        founded.await.unwrap();
+    }
+}
+
 pub struct Cluster {
     pub dir: TempDir,
     founders: u64,
+    started: BTreeSet<NodeId>,
     pub ports: BTreeMap<NodeId, Port>,
     pub servers: BTreeMap<NodeId, Server>,
 }
@@ -84,6 +95,7 @@ impl Cluster {
         Cluster {
             dir: tempfile::tempdir().unwrap(),
             founders,
+            started: BTreeSet::new(),
             ports: (1..=founders + 1)
                 .map(|n| (NodeId(n), Port::new()))
                 .collect(),
@@ -110,7 +122,7 @@ impl Cluster {
     pub fn config(&self, id: NodeId) -> Config {
         let dir = self.dir.path().join(id.to_string());
         let mut config = Config::new("test", id, dir, self.founders());
-        config.joins = config.members.insert(id, self.address(id)).is_none();
+        config.members.insert(id, self.address(id));
         config.election_timeout = Duration::from_millis(150);
         config.snapshot_every = 20;
         config.store.segment_bytes = 4096;
@@ -120,10 +132,24 @@ impl Cluster {
         config
     }
 
+    /// Before a founder's first start, this makes its directory.
     pub async fn start(&mut self, config: Config) {
-        let (id, listener) = (config.id, self.ports[&config.id].listen());
-        let server = Server::start_on(listener, config, Chain::default()).await;
+        self.start_with(config, Chain::default()).await;
+    }
+
+    pub async fn start_with(&mut self, config: Config, machine: impl StateMachine) {
+        let id = config.id;
+        if self.started.insert(id) && id.0 <= self.founders {
+            found_if_missing(&config).await;
+        }
+        let server = Server::start_on(self.ports[&id].listen(), config, machine).await;
         self.servers.insert(id, server.unwrap());
+    }
+
+    /// Starts a server without making its directory.
+    pub async fn join(&mut self, config: Config) {
+        self.started.insert(config.id);
+        self.start(config).await;
     }
 
     pub async fn stop(&mut self, id: NodeId) {

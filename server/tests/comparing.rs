@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use afterimage_server::engine::format::parse_segment_name;
 use afterimage_server::{
-    Client, Config, Error, Freshness, InMemory, Index, NodeId, Server, SnapshotSource, State,
-    StateMachine, Survivor, Verdict,
+    Client, Config, Error, Freshness, InMemory, Index, NodeId, SnapshotSource, State, StateMachine,
+    Survivor, Verdict,
 };
 use serde::{Deserialize, Serialize};
 
@@ -73,8 +73,7 @@ async fn start(
         // A peer that is silent for two of these is left out of a comparison.
         config.election_timeout = Duration::from_millis(500);
         adjust(&mut config);
-        let server = Server::start_on(cluster.ports[&id].listen(), config, machine).await;
-        cluster.servers.insert(id, server.unwrap());
+        cluster.start_with(config, machine).await;
     }
     let mut client = cluster.client();
     for command in commands {

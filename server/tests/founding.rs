@@ -1,28 +1,24 @@
-//! Servers that were set up for different clusters of one name.
+//! How a cluster is founded, and servers that were set up for different clusters of one name.
+//! `simulated/founding.rs` varies the order and adds crashes.
 #![allow(clippy::disallowed_methods, reason = "these tests change real files")]
 
 use std::fs;
+use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use afterimage_server::engine::fs::OsFs;
 use afterimage_server::engine::host::CountingEnv;
 use afterimage_server::engine::inspect::Inspector;
 use afterimage_server::engine::repair::Doubt;
-use afterimage_server::{Client, Config, Error, NodeId, Server, found};
+use afterimage_server::{Client, Config, Error, NodeId, Status, found};
 use tokio::time::timeout;
 
-use crate::cluster::{Chain, Cluster, PATIENCE};
+use crate::admin::admin;
+use crate::cluster::{Cluster, PATIENCE, found_if_missing};
 use crate::refusing::Reasons;
 
 const IDS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
-
-async fn stops(cluster: &mut Cluster, id: NodeId) -> String {
-    let server = cluster.servers.remove(&id).unwrap();
-    match timeout(PATIENCE, server.stopped()).await {
-        Ok(Err(error @ Error::OtherCluster(_))) => error.to_string(),
-        other => panic!("node {id}: {other:?}"),
-    }
-}
 
 fn alone(cluster: &Cluster, id: NodeId) -> Config {
     let mut config = cluster.config(id);
@@ -48,55 +44,152 @@ async fn stored_id(cluster: &Cluster, id: NodeId) -> u64 {
     status.await.cluster_id.unwrap()
 }
 
-#[tokio::test]
-async fn unused_servers_with_other_founders_stop_and_can_be_corrected() {
+/// Three servers that run on empty directories.
+async fn blank() -> Cluster {
     let mut cluster = Cluster::stopped(3);
-    cluster.start(alone(&cluster, IDS[0])).await;
-    let mut client = client_of(&cluster, &IDS[..1]);
-    client.propose("a").await.unwrap();
-    for id in [IDS[1], IDS[2]] {
-        let mut config = cluster.config(id);
-        // It must not take an election to find out.
-        config.election_timeout = 2 * PATIENCE;
-        cluster.start(config).await;
-        let why = stops(&mut cluster, id).await;
-        assert!(
-            why.contains("founders [1, 2, 3], but node 1 has the founders [1]"),
-            "{why}"
-        );
+    for id in IDS {
+        cluster.join(cluster.config(id)).await;
     }
+    cluster
+}
 
-    let mut config = cluster.config(IDS[1]);
-    config.joins = true;
-    cluster.start(config).await;
-    // The start that stopped has founded, and nothing of it may spare this one the doubt.
-    let joiner = cluster.servers[&IDS[1]].status().await.unwrap();
-    assert_eq!(joiner.repair.doubt, Some(Doubt::Votes));
-    client
-        .add_learner(IDS[1], cluster.address(IDS[1]))
-        .await
-        .unwrap();
-    client.promote(IDS[1]).await.unwrap();
-    assert_eq!(
-        stored_id(&cluster, IDS[0]).await,
-        stored_id(&cluster, IDS[1]).await
-    );
+async fn wipe(cluster: &mut Cluster, ids: &[NodeId]) {
+    for id in ids {
+        cluster.stop(*id).await;
+        fs::remove_dir_all(cluster.config(*id).dir).unwrap();
+    }
+    for id in ids {
+        cluster.join(cluster.config(*id)).await;
+    }
+}
+
+async fn refusal(client: &Client, receipt: &Path) -> String {
+    match client.found(receipt).await {
+        Err(Error::Refused(why)) => why,
+        other => panic!("{other:?}"),
+    }
 }
 
 #[tokio::test]
-async fn a_mismatch_with_a_server_that_starts_later_is_found_without_an_election() {
-    let mut cluster = Cluster::stopped(2);
-    let listener = cluster.ports[&IDS[0]].listen();
-    let mut configs = [cluster.config(IDS[1]), alone(&cluster, IDS[0])];
-    for config in &mut configs {
-        config.election_timeout = 2 * PATIENCE;
+async fn empty_servers_say_what_they_wait_for_and_one_command_founds_them() {
+    let cluster = blank().await;
+    let servers = IDS.map(|id| cluster.address(id));
+    let (status, printed) = admin(&servers, "status").await;
+    assert_eq!(status, 1, "{printed}");
+    for address in &servers {
+        let row = printed.lines().find(|row| row.contains(address));
+        assert!(row.unwrap().contains("afterimage-admin found"), "{printed}");
     }
-    let [early, late] = configs;
-    cluster.start(early).await;
-    // Its first attempt fails. The late server knows of no other, and so connects to none.
-    drop((listener.accept().await.unwrap(), listener));
-    cluster.start(late).await;
-    stops(&mut cluster, IDS[0]).await;
+    let command = format!(
+        "--timeout 1m found --receipt {}/receipt",
+        cluster.dir.path().display()
+    );
+    for expected in ["founded the new, empty cluster", "was founded before"] {
+        let (status, printed) = admin(&servers, &command).await;
+        assert!(status == 0 && printed.contains(expected), "{printed}");
+    }
+    assert_eq!(cluster.client().propose("a").await.unwrap(), b"1");
+}
+
+#[tokio::test]
+async fn a_call_that_leaves_out_a_member_or_can_not_reach_it_changes_nothing() {
+    let mut cluster = blank().await;
+    let receipt = cluster.dir.path().join("receipt");
+    let why = refusal(&client_of(&cluster, &IDS[1..]), &receipt).await;
+    assert!(why.contains("`members` of node 2 are [1, 2, 3]"), "{why}");
+
+    cluster.stop(IDS[0]).await;
+    let mut config = cluster.client_config();
+    config.timeout = Duration::from_millis(100);
+    let result = Client::new(config).unwrap().found(&receipt).await;
+    assert!(matches!(result, Err(Error::Unavailable(_))), "{result:?}");
+    assert!(!receipt.exists());
+
+    cluster.join(cluster.config(IDS[0])).await;
+    fs::write(&receipt, "another file").unwrap();
+    let why = refusal(&cluster.client(), &receipt).await;
+    assert!(why.contains("no intact receipt"), "{why}");
+    fs::remove_file(&receipt).unwrap();
+    assert!(cluster.client().found(&receipt).await.unwrap().is_new);
+}
+
+#[tokio::test]
+async fn a_repeated_call_founds_nothing_after_a_loss_of_disks() {
+    let mut cluster = blank().await;
+    let [receipt, other] = ["receipt", "other"].map(|name| cluster.dir.path().join(name));
+    let mut client = cluster.client();
+    let first = client.found(&receipt).await.unwrap();
+    client.propose("a").await.unwrap();
+    for id in IDS {
+        assert_eq!(stored_id(&cluster, id).await, first.cluster_id);
+    }
+    for lost in [&IDS[2..], &IDS[1..]] {
+        wipe(&mut cluster, lost).await;
+        let again = client.found(&receipt).await.unwrap();
+        assert_eq!((again.cluster_id, again.is_new), (first.cluster_id, false));
+        let why = refusal(&client, &other).await;
+        assert!(why.contains("node 1 belongs to the cluster"), "{why}");
+    }
+    for id in &IDS[1..] {
+        let status = cluster.until(*id, |_| true).await;
+        assert_eq!(status.repair.doubt, Some(Doubt::Votes));
+    }
+
+    wipe(&mut cluster, &IDS).await;
+    let why = refusal(&client, &receipt).await;
+    assert!(why.contains("restore a backup"), "{why}");
+    let second = client.found(&other).await.unwrap();
+    assert!(second.is_new && second.cluster_id != first.cluster_id);
+}
+
+#[tokio::test]
+async fn two_correct_founders_serve_beside_one_with_a_typing_error() {
+    let mut cluster = Cluster::stopped(3);
+    let [one, two, mistyped] = IDS;
+    let dir = cluster.config(mistyped).dir;
+    found("test", mistyped, &dir, [one, mistyped])
+        .await
+        .unwrap();
+    let identity = fs::read(dir.join("identity")).unwrap();
+    for id in [mistyped, one] {
+        cluster.start(cluster.config(id)).await;
+    }
+    let names_both = |status: &Status| {
+        let why = status.waiting.as_deref().unwrap_or_default();
+        why.contains("founders [1, 2, 3], but node 3 has the founders [1, 3]")
+    };
+    cluster.until(one, names_both).await;
+
+    cluster.start(cluster.config(two)).await;
+    let server = cluster.servers.remove(&mistyped).unwrap();
+    let stopped = timeout(PATIENCE, server.stopped()).await.unwrap();
+    assert!(
+        matches!(stopped, Err(Error::OtherCluster(_))),
+        "{stopped:?}"
+    );
+    assert_eq!(fs::read(dir.join("identity")).unwrap(), identity);
+    let mut client = cluster.client();
+    client.propose("a").await.unwrap();
+
+    // As the error advises.
+    fs::remove_dir_all(dir).unwrap();
+    cluster.start(cluster.config(mistyped)).await;
+    client.transfer_leadership(mistyped).await.unwrap();
+    assert_eq!(client.read("").await.unwrap(), b"a");
+}
+
+#[tokio::test]
+async fn a_sole_founder_that_a_peer_counts_on_stops_without_an_election() {
+    let mut cluster = Cluster::stopped(2);
+    for mut config in [cluster.config(IDS[1]), alone(&cluster, IDS[0])] {
+        config.election_timeout = 2 * PATIENCE;
+        cluster.start(config).await;
+    }
+    let stopped = timeout(PATIENCE, cluster.servers[&IDS[0]].stopped()).await;
+    assert!(
+        matches!(stopped, Ok(Err(Error::OtherCluster(_)))),
+        "{stopped:?}"
+    );
 }
 
 #[tokio::test]
@@ -125,6 +218,7 @@ async fn a_cluster_that_is_founded_again_overwrites_nothing_of_the_first() {
     let mut ids = Vec::new();
     for (command, majority) in [("first", [IDS[0], IDS[1]]), ("second", [IDS[1], IDS[2]])] {
         for id in majority {
+            found_if_missing(&cluster.config(id)).await;
             cluster.start(cluster.config(id)).await;
         }
         cluster.client().propose(command).await.unwrap();
@@ -204,33 +298,9 @@ async fn emptied_servers_that_meet_a_survivor_do_not_found_again() {
     assert_eq!(cluster.client().read("").await.unwrap(), b"a");
 }
 
-#[tokio::test]
-async fn founding_can_be_forbidden() {
-    let mut cluster = Cluster::stopped(1);
-    let mut config = cluster.config(IDS[0]);
-    config.may_found = false;
-    let listener = cluster.ports[&IDS[0]].listen();
-    let refused = Server::start_on(listener, config.clone(), Chain::default()).await;
-    let why = refused.unwrap_err().to_string();
-    assert!(
-        why.contains("`may_found` is off") && !config.dir.exists(),
-        "{why}"
-    );
-
-    cluster.start(cluster.config(IDS[0])).await;
-    cluster.client().propose("a").await.unwrap();
-    cluster.stop(IDS[0]).await;
-    cluster.start(config).await;
-    let mut joiner = cluster.config(IDS[1]);
-    joiner.may_found = false;
-    cluster.start(joiner).await;
-    assert_eq!(cluster.client().read("").await.unwrap(), b"a");
-}
-
 /// The same settings at each start.
 fn joining(cluster: &Cluster, id: NodeId) -> Config {
     let mut config = cluster.config(id);
-    config.joins = true;
     // No snapshot must tell a member who the voters are.
     config.snapshot_every = u64::MAX;
     config
@@ -261,7 +331,7 @@ async fn a_founder_that_has_kept_only_its_identity_founds_nothing() {
 }
 
 #[tokio::test]
-async fn a_founder_that_joins_on_an_empty_directory_becomes_a_voter_again() {
+async fn a_founder_on_an_empty_directory_becomes_a_voter_again() {
     let mut cluster = Cluster::stopped(3);
     for id in IDS {
         let dir = cluster.config(id).dir;
@@ -289,7 +359,7 @@ async fn a_founder_that_joins_on_an_empty_directory_becomes_a_voter_again() {
 }
 
 #[tokio::test]
-async fn a_sole_founder_that_joins_does_not_found_again() {
+async fn a_sole_founder_does_not_found_again() {
     let mut cluster = Cluster::stopped(1);
     let dir = cluster.config(IDS[0]).dir;
     let stranger = found("test", IDS[1], &dir, [IDS[0]]).await;

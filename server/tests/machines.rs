@@ -12,7 +12,7 @@ use afterimage_server::{
 use serde::{Deserialize, Serialize, Serializer};
 use tokio::net::TcpStream;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, found_if_missing};
 use crate::versions::exchange;
 
 #[path = "../examples/kv/command.rs"]
@@ -80,6 +80,7 @@ fn a_state_keeps_its_format_and_reads_no_other() {
 #[tokio::test]
 async fn a_state_that_can_not_be_written_replaces_no_snapshot() {
     let cluster = Cluster::stopped(1);
+    found_if_missing(&cluster.config(ID)).await;
     let start = || Server::start(cluster.config(ID), InMemory::<Notes>::default());
     let (server, mut client) = (start().await.unwrap(), cluster.client());
     client.propose("bad").await.unwrap();
@@ -157,6 +158,7 @@ impl Stored {
 
     pub async fn start(&self, config: Config) -> Result<Server, Error> {
         self.disk().calls.clear();
+        found_if_missing(&config).await;
         Server::start_durable(config, self.clone()).await
     }
 }
@@ -279,6 +281,15 @@ async fn a_machine_goes_on_from_its_own_data_with_the_sessions() {
         );
         assert_eq!(machine.disk().calls, ["applied"]);
     }
+    // Beside an empty directory, the data shows that the cluster is not new.
+    config.dir = other.dir.path().join("blank");
+    let _waiting = Server::start_durable(config, machine.clone())
+        .await
+        .unwrap();
+    let receipt = other.dir.path().join("receipt");
+    let refusal = cluster.client().found(receipt).await.unwrap_err();
+    assert!(refusal.to_string().contains("belongs to"), "{refusal}");
+    assert_eq!(machine.count("reset"), 0);
 }
 
 #[tokio::test]
@@ -331,9 +342,7 @@ async fn a_sole_founder_with_peers_repairs_its_whole_log_beside_its_data() {
         cluster.client(),
     );
     for id in [2, 3].map(NodeId) {
-        let mut config = cluster.config(id);
-        config.joins = true;
-        cluster.start(config).await;
+        cluster.join(cluster.config(id)).await;
         client.add_learner(id, cluster.address(id)).await.unwrap();
         client.promote(id).await.unwrap();
     }

@@ -8,7 +8,7 @@ use afterimage_server::{
 };
 use clap::Parser;
 
-use crate::cluster::{Cluster, PATIENCE};
+use crate::cluster::{Cluster, PATIENCE, found_if_missing};
 
 const IDS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 
@@ -19,9 +19,7 @@ fn client_of(cluster: &Cluster, id: NodeId) -> Client {
 }
 
 async fn join(cluster: &mut Cluster, id: NodeId) {
-    let mut config = cluster.config(id);
-    config.joins = true;
-    cluster.start(config).await;
+    cluster.join(cluster.config(id)).await;
 }
 
 /// Lets each lead in turn, after which they all remember each other.
@@ -98,6 +96,7 @@ async fn a_client_that_connects_before_the_cluster_has_an_id_is_pinned_too() {
     tokio::try_join!(single.propose("a"), shared.propose("a")).unwrap();
     cluster.stop(IDS[0]).await;
     fs::remove_dir_all(cluster.config(IDS[0]).dir).unwrap();
+    found_if_missing(&cluster.config(IDS[0])).await;
     cluster.start(cluster.config(IDS[0])).await;
     cluster.client().propose("b").await.unwrap();
     for mut client in [single, shared] {
@@ -179,7 +178,6 @@ async fn a_wiped_member_is_repaired_although_its_members_are_not_the_founders() 
         let mut config = cluster.config(id);
         fs::remove_dir_all(&config.dir).unwrap();
         config.members = ids.map(|id| (id, cluster.address(id))).into();
-        config.joins = false;
         cluster.start(config).await;
         let repaired = cluster.until(id, |it| it.metrics.repairs_done > 0).await;
         assert_eq!(repaired.membership.voters, ids);

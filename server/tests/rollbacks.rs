@@ -14,7 +14,7 @@ use afterimage_server::engine::{Entry, HardState, Host, Step};
 use afterimage_server::{Client, Config, Error, NodeId, Server, Status, Survivor};
 use tokio::time::timeout;
 
-use crate::cluster::{Chain, Cluster, PATIENCE, Port};
+use crate::cluster::{Chain, Cluster, PATIENCE, Port, found_if_missing};
 
 const ONE: NodeId = NodeId(1);
 const TWO: NodeId = NodeId(2);
@@ -218,9 +218,8 @@ async fn diverges(cluster: &mut Cluster) {
 }
 
 async fn follow_the_remedy(cluster: &mut Cluster) {
-    let mut config = cluster.config(ONE);
+    let config = cluster.config(ONE);
     fs::remove_dir_all(&config.dir).unwrap();
-    config.joins = true;
     cluster.start(config).await;
     leads_with_the_clusters_state(cluster).await;
 }
@@ -288,7 +287,7 @@ async fn a_late_witness_stops_for_good_and_its_history_can_be_recovered() {
     let mut config = cluster.config(ONE);
     let survivor = Survivor::examine(&config.dir).await.unwrap();
     assert_eq!(survivor.doubt, None);
-    (config.dir, config.joins) = (cluster.dir.path().join("recovered"), true);
+    config.dir = cluster.dir.path().join("recovered");
     survivor.recover_accepting_loss(&config.dir).await.unwrap();
     cluster.start(config).await;
     assert_eq!(cluster.client().read("").await.unwrap(), b"ab");
@@ -315,6 +314,7 @@ async fn a_sole_founder_that_has_led_alone_again_never_rejoins_with_its_state() 
         roll_back(&cluster, ONE, &copy);
         if is_wiped {
             fs::remove_dir_all(cluster.config(ONE).dir).unwrap();
+            found_if_missing(&cluster.config(ONE)).await;
         }
         cluster.start(cluster.config(ONE)).await;
         replicate(&cluster, &mut cluster.client(), "alone").await;

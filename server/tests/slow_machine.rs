@@ -155,11 +155,10 @@ async fn elections_and_status_wait_for_no_apply_query_or_snapshot() {
     for (call, threads) in [("apply", 3), ("query", 1), ("snapshot", 3)] {
         let (mut cluster, gate) = (Cluster::stopped(3), Gate::new(call));
         for id in IDS {
-            let (listener, mut config) = (cluster.ports[&id].listen(), cluster.config(id));
+            let mut config = cluster.config(id);
             // Or the server that is held up would pass its leadership on before the test has seen it.
             config.machine_timeout = Some(PATIENCE);
-            let server = Server::start_on(listener, config, gate.machine()).await;
-            cluster.servers.insert(id, server.unwrap());
+            cluster.start_with(config, gate.machine()).await;
         }
         let mut client = cluster.client();
         let work = async move {
@@ -210,9 +209,8 @@ async fn servers_elect_a_leader_while_they_restore() {
 
 async fn with_one_gated(founders: u64, gate: &Gate) -> Cluster {
     let mut cluster = Cluster::stopped(founders);
-    let (listener, config) = (cluster.ports[&IDS[0]].listen(), cluster.config(IDS[0]));
-    let server = Server::start_on(listener, config, gate.machine()).await;
-    cluster.servers.insert(IDS[0], server.unwrap());
+    let config = cluster.config(IDS[0]);
+    cluster.start_with(config, gate.machine()).await;
     for id in (2..=founders).map(NodeId) {
         cluster.start(cluster.config(id)).await;
     }
@@ -261,11 +259,10 @@ async fn a_leader_that_hangs_without_a_successor_claims_no_leadership() {
 /// The gate comes last, so that a test that fails drops it first: a server waits for its threads.
 async fn alone_with_a_command(call: &'static str) -> (Cluster, Gate) {
     let (mut cluster, gate) = (Cluster::stopped(1), Gate::new(call));
-    let (listener, mut config) = (cluster.ports[&IDS[0]].listen(), cluster.config(IDS[0]));
+    let mut config = cluster.config(IDS[0]);
     config.machine_timeout = Some(Duration::from_millis(200));
     config.compare_every = Some(Duration::MAX);
-    let server = Server::start_on(listener, config, gate.machine()).await;
-    cluster.servers.insert(IDS[0], server.unwrap());
+    cluster.start_with(config, gate.machine()).await;
     cluster.client().propose("x").await.unwrap();
     (cluster, gate)
 }

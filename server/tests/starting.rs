@@ -77,8 +77,8 @@ async fn a_directory_serves_only_its_own_server() {
     fs::remove_file(own.dir.join("identity.copy")).unwrap();
     fs::write(&path, text.replace("founders 1", "founders 2")).unwrap();
     assert!(refusal(own.clone()).await.to_string().contains("damaged"));
-    fs::write(&path, text.replace("server 2", "server 3")).unwrap();
-    assert!(refusal(own.clone()).await.to_string().contains("version 3"));
+    fs::write(&path, text.replace("server 2", "server 4")).unwrap();
+    assert!(refusal(own.clone()).await.to_string().contains("version 4"));
     fs::remove_file(&path).unwrap();
     let error = refusal(own.clone()).await.to_string();
     assert!(error.contains("no file `identity`"), "{error}");

@@ -48,9 +48,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         }
         ["serve", id] => {
             let dir = format!("data-{id}");
-            let mut config = Config::new("counter", NodeId(id.parse()?), dir, members);
-            // If its disk is lost, the others repair it. It must not found the cluster again.
-            config.joins = true;
+            let config = Config::new("counter", NodeId(id.parse()?), dir, members);
             let server = Server::start(config, InMemory::<Counter>::default()).await?;
             return Ok(server.stopped().await?);
         }

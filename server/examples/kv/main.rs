@@ -55,12 +55,12 @@ async fn run() -> Result {
     let client = || -> Result<_> { Ok(Client::new(options.client_config("client")?)?) };
     match &options.action {
         Action::Cluster => processes::cluster(&options).await?,
-        Action::Node { id, joins, metrics } => {
+        Action::Node { id, metrics, .. } => {
             // Before the server starts, which registers its metrics.
             if let Some(address) = metrics {
                 prometheus::serve(*address).await?;
             }
-            processes::node(&options, NodeId(*id), *joins).await?;
+            processes::node(&options, NodeId(*id)).await?;
         }
         Action::Put { key, value } => {
             let put = Command::Put { key, value };

@@ -59,12 +59,12 @@ pub struct Options {
 pub enum Action {
     /// Run all nodes, each in its own process, until Ctrl-C
     Cluster,
-    /// Run one node
+    /// Run one node. A new cluster begins with `admin found`
     Node {
         id: u64,
-        /// Found no cluster on an empty directory. Always give it after `admin found`
-        #[arg(long)]
-        joins: bool,
+        /// Has no effect: every node on an empty directory waits for its cluster
+        #[arg(long = "joins", hide = true)]
+        _joins: bool,
         /// Serve metrics in Prometheus's format here
         #[arg(long, value_name = "ADDRESS")]
         metrics: Option<SocketAddr>,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use afterimage_server::engine::fs::OsFs;
-use afterimage_server::{Config, InMemory, NodeId, Server};
+use afterimage_server::{Client, Config, InMemory, NodeId, Server};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
@@ -18,7 +18,7 @@ use crate::on_redb::KvOnRedb;
 use crate::options::Options;
 use crate::{CLUSTER, Result, redb_file};
 
-pub async fn node(options: &Options, id: NodeId, joins: bool) -> Result {
+pub async fn node(options: &Options, id: NodeId) -> Result {
     let mut interrupt = signal(SignalKind::interrupt())?;
     std::fs::create_dir_all(&options.dir).map_err(|e| format!("{}: {e}", options.dir.display()))?;
     let dir = options.dir.join(id.0.to_string());
@@ -26,7 +26,6 @@ pub async fn node(options: &Options, id: NodeId, joins: bool) -> Result {
     // Both maps are sorted, so equal ones give equal bytes.
     config.compare_every = Some(Duration::from_hours(1));
     config.election_timeout = Duration::from_millis(options.election_ms);
-    config.joins = joins;
     config.security = options.security(&format!("node-{id}"))?;
     config.operators_only = options.tls.is_some();
     if options.small || options.tiny {
@@ -104,5 +103,15 @@ async fn start_all(options: &Options, children: &mut Vec<Child>) -> Result {
         let line = output.lines().next_line().await?;
         println!("{}", line.ok_or(format!("node {id} did not start"))?);
     }
+    let mut config = options.client_config("operator")?;
+    config.attempt_timeout = config.timeout;
+    let mut operator = Client::new(config)?;
+    for (id, _) in options.members() {
+        if operator.status(id).await?.waiting.is_none() {
+            return Ok(());
+        }
+    }
+    // With the receipt, this fails if all nodes have lost their directories.
+    operator.found(options.dir.join("receipt")).await?;
     Ok(())
 }

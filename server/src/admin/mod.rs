@@ -12,7 +12,7 @@ use clap::{Args, Subcommand};
 
 use self::overview::{Overview, ask_each};
 use crate::workers::on_thread;
-use crate::{Backup, Client, ClientConfig, Error, Index, NodeId, Survivor, rt};
+use crate::{Backup, Client, ClientConfig, Error, Founded, Index, NodeId, Survivor, rt};
 
 /// Operate a cluster: status, members, snapshots, backups and recovery
 // To embed it, make it a variant of a `clap::Subcommand`. clap shows the line above as its help.
@@ -58,17 +58,25 @@ pub struct Admin {
 
 #[derive(Debug, Clone, Subcommand)]
 enum Action {
-    /// Make the directory of one of a new cluster's first voters, offline and only once
+    /// Found a new cluster: of all running --servers, or offline by making one founder's directory
     Found {
-        /// The member's ID
-        #[arg(long)]
-        id: u64,
-        /// The IDs of all first voters
-        #[arg(long, value_name = "LIST", value_delimiter = ',', required = true)]
+        /// For running servers: the file that keeps a repeated call from founding a second cluster
+        #[arg(
+            long,
+            value_name = "FILE",
+            conflicts_with_all = ["id", "founders", "to"],
+            required_unless_present_any = ["id", "founders", "to"]
+        )]
+        receipt: Option<PathBuf>,
+        /// Offline, and only once: the member's ID
+        #[arg(long, requires = "founders")]
+        id: Option<u64>,
+        /// Offline: the IDs of all first voters
+        #[arg(long, value_name = "LIST", value_delimiter = ',', requires = "to")]
         founders: Vec<u64>,
-        /// The member's directory, which is created
-        #[arg(long, value_name = "DIR")]
-        to: PathBuf,
+        /// Offline: the member's directory, which is created
+        #[arg(long, value_name = "DIR", requires = "id")]
+        to: Option<PathBuf>,
     },
     /// Show each member's role, progress and problems. Fails if none leads
     Status {
@@ -136,7 +144,7 @@ enum Action {
 
 #[derive(Debug, Clone, Subcommand)]
 enum Change {
-    /// Add a server that was started with `joins`, as a learner
+    /// Add a server that was started on an empty directory, as a learner
     Add { id: u64, address: String },
     /// Make a learner a voter, once it has caught up
     Promote { id: u64 },
@@ -166,12 +174,19 @@ impl Admin {
             )
         };
         let result = match &self.action {
-            Action::Found { id, founders, to } => {
+            Action::Found {
+                receipt: Some(receipt),
+                ..
+            } => found_running(config()?, receipt).await?,
+            Action::Found {
+                id, founders, to, ..
+            } => {
+                let (id, to) = id.zip(to.as_ref()).expect("clap requires them");
                 let default = defaults.as_ref().map(|config| &config.cluster);
                 let cluster = self.cluster.as_ref().or(default);
                 let cluster = cluster.ok_or(Error::Config("--cluster is needed".to_owned()))?;
                 let ids = founders.iter().copied().map(NodeId);
-                crate::found(cluster, NodeId(*id), to, ids).await?;
+                crate::found(cluster, NodeId(id), to, ids).await?;
                 format!("{} is node {id}, a founder of `{cluster}`", to.display())
             }
             Action::Status { json } => {
@@ -284,6 +299,16 @@ impl Admin {
         }
         Ok(config)
     }
+}
+
+async fn found_running(config: ClientConfig, receipt: &Path) -> Result<String, Error> {
+    let Founded { cluster_id, is_new } = Client::new(config)?.found(receipt).await?;
+    Ok(if is_new {
+        let receipt = receipt.display();
+        format!("founded the new, empty cluster {cluster_id:016x}; keep {receipt}")
+    } else {
+        format!("the cluster {cluster_id:016x} was founded before; nothing was changed")
+    })
 }
 
 async fn save_entry(dir: &Path, index: Index, to: &Path) -> Result<String, Error> {

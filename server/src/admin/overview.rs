@@ -27,6 +27,7 @@ struct Row {
     id: u64,
     address: Option<String>,
     is_voter: bool,
+    is_member: bool,
     role: &'static str,
     term: Option<u64>,
     applied_index: Option<u64>,
@@ -134,7 +135,12 @@ impl Overview {
             let asked = join_all(missing.iter().map(ask)).await;
             answers.extend(missing.into_iter().zip(asked));
         };
-        let rows = ids(&view).into_iter().map(|id| {
+        // A server that waits for its cluster may be nobody's member.
+        let mut shown = ids(&view);
+        let is_waiting = |status: &&Status| status.waiting.is_some();
+        let waiting = answers.values().flatten().filter(is_waiting);
+        shown.extend(waiting.map(|status| status.id));
+        let rows = shown.into_iter().map(|id| {
             // Only a leader reports addresses.
             let asked_at = reached
                 .get(&id)
@@ -183,7 +189,11 @@ impl Overview {
 
     pub fn members(&self) -> String {
         self.align(["ID", "ADDRESS", "KIND"], |row| {
-            let kind = if row.is_voter { "voter" } else { "learner" };
+            let kind = match (row.is_voter, row.is_member) {
+                (true, _) => "voter",
+                (false, true) => "learner",
+                (false, false) => "no member",
+            };
             [
                 row.id.to_string(),
                 cell(row.address.as_ref()),
@@ -233,11 +243,13 @@ impl Row {
                 .or(asked_at)
                 .cloned(),
             is_voter,
+            is_member: ids(view).contains(&id),
             role: match own.map(|it| it.role) {
                 None => "unknown",
                 Some(Role::Leader) => "leader",
                 Some(Role::Follower) if is_voter => "follower",
-                Some(Role::Follower) => "learner",
+                Some(Role::Follower) if ids(view).contains(&id) => "learner",
+                Some(Role::Follower) => "waiting",
                 Some(Role::PreCandidate | Role::Candidate) => "candidate",
             },
             term: own.map(|it| it.term.0),
@@ -283,7 +295,8 @@ fn problems(own: &Status, seen: Option<&MemberStatus>, view: &Status) -> Vec<Str
         .into_iter()
         .filter(|(is_set, _)| *is_set)
         .map(|(_, text)| text.to_owned());
-    flags
+    (own.waiting.clone().into_iter())
+        .chain(flags)
         .chain((own.repair != RepairStatus::default()).then(|| own.repair.to_string()))
         .chain(own.stuck.clone())
         .chain(own.describe_lag())

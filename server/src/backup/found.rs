@@ -129,6 +129,7 @@ impl Founding {
             .unwrap_or_else(draw_restored_id);
         let origin = Origin {
             founders: vec![id.0],
+            tickets: Vec::new(),
             cluster_id: Some(cluster_id),
             format: FORMAT,
         };
@@ -138,6 +139,7 @@ impl Founding {
                 cluster,
                 id,
                 origin,
+                ticket: None,
             },
             cluster_id,
             has_sessions: false,

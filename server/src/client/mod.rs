@@ -2,6 +2,7 @@
 
 mod attempts;
 mod dials;
+mod found;
 mod operator;
 mod pin;
 mod session;
@@ -11,6 +12,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex};
 
+pub use self::found::Founded;
 pub use self::shared::SharedClient;
 
 use self::attempts::BACKOFF_MAX;
@@ -153,7 +155,7 @@ impl Client {
         reader.call(Some(&freshness.call(query.into()))).await
     }
 
-    /// Adds a server that was started with [`Config::joins`](crate::Config::joins). It receives the
+    /// Adds a server that was started on an empty directory. It receives the
     /// log but does not vote. The cluster stores its `host:port`.
     ///
     /// Like the other changes, this returns once the change is committed, and succeeds if there is

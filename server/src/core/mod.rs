@@ -47,6 +47,10 @@ use crate::net::{Links, Shared};
 use crate::workers::Work;
 use crate::{Index, Membership, NodeId, lock};
 
+/// A server without a cluster first warns after so many ticks, and then once per period.
+const WAITING_TICKS: u64 = 3 * ELECTION_TICKS as u64;
+const WAITING_PERIOD_TICKS: u64 = 60 * ELECTION_TICKS as u64;
+
 pub struct Core {
     pub node: Node<Machine>,
     pub has_failed: bool,
@@ -159,6 +163,11 @@ impl Core {
     fn notice_changes(&mut self) {
         let node = self.shared.config.id.0;
         self.shared.cluster.set_members(self.node.membership());
+        if self.ticks % WAITING_PERIOD_TICKS == WAITING_TICKS
+            && let Some(why) = self.shared.cluster.waiting()
+        {
+            warn!(node, "this server does not serve: {why}");
+        }
         let is_stalled = self.node.is_disk_stalled();
         match (
             std::mem::replace(&mut self.was_stalled, is_stalled),
@@ -180,7 +189,7 @@ impl Core {
         }
     }
 
-    /// Whether this is a founder that has started again as a joiner. No entry names the first voters,
+    /// Whether this is a founder that has started again on an empty directory. No entry names the first voters,
     /// so its node must be opened with them before it takes the log.
     fn must_learn_founders(&self) -> bool {
         self.node.membership().voters.is_empty()
@@ -268,6 +277,7 @@ impl Core {
             Call::Status | Call::StatusOf(_) => {
                 drop(caller.send(Answer::Status(Box::new(self.status()))));
             }
+            Call::Found(tickets) => drop(caller.send(self.shared.cluster.found(tickets))),
             Call::AddLearner(id, address) => self.add_learner(NodeId(id), address, caller)?,
             Call::Compare => self.compare(caller)?,
             Call::Promote(id) => self.promote(NodeId(id), caller)?,

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use super::Core;
+use crate::founding::Blank;
 use crate::{Leadership, MemberStatus, NodeId, Status, lock};
 
 impl Core {
@@ -77,6 +78,11 @@ impl Core {
             comparisons: self.shared.comparisons.recent(),
             votes: self.shared.comparisons.votes(),
             is_disputed: self.shared.comparisons.trust().is_disputed(),
+            waiting: self.shared.cluster.waiting(),
+            blank: self.shared.cluster.ticket().map(|ticket| Blank {
+                ticket,
+                members: self.shared.config.members.keys().map(|id| id.0).collect(),
+            }),
             apply_lag: self.apply_lag(),
             is_removed: self.node.is_removed(),
             cluster_id: self.shared.cluster.id(),

@@ -7,7 +7,7 @@ use super::slots::Party;
 use super::tcp::{self, Target};
 use super::{NamedCluster, Shared, Stream};
 use crate::call::Answer;
-use crate::cluster::{Origin, Standing};
+use crate::cluster::Origin;
 use crate::config::validate_address;
 use crate::rt::TcpStream;
 use crate::wire::{self, Field, Fields, Framed, Hello, Version, Welcome, WireError};
@@ -102,14 +102,12 @@ pub async fn connect_peer(
         to: to.0,
         from: Some((config.id.0, config.members[&config.id].clone())),
     };
-    let mut standing = shared.cluster.standing(to);
-    standing.is_leader = shared.is_leader();
-    let fields = standing.add_to(own.to_fields());
+    let fields = own.to_fields().with(Field::IsLeader, &shared.is_leader());
     let (connected, fields) = connect(&config.security, target, &hello, &fields).await?;
     // Also after a refusal: both sides must learn of a mismatch.
     let other = Origin::from_fields(&fields)?;
     if connected.is_ok() || other.is_some() {
-        shared.meet(to, other.as_ref(), Standing::from_fields(&fields)?)?;
+        shared.meet(to, other.as_ref(), /* is_leader */ false)?;
     }
     match connected {
         // A mismatch that only the peer can see.
@@ -239,14 +237,9 @@ pub async fn accept<T>(
             .with(Field::ClusterId, &cluster_id);
         let party = match hello.from {
             Some((peer, address)) => {
-                let standing = shared.cluster.standing(NodeId(peer));
-                own = standing.add_to(shared.cluster.origin().to_fields());
+                own = shared.cluster.origin().to_fields();
                 let other = Origin::from_fields(&fields)?;
-                shared.meet(
-                    NodeId(peer),
-                    other.as_ref(),
-                    Standing::from_fields(&fields)?,
-                )?;
+                shared.meet(NodeId(peer), other.as_ref(), fields.get(Field::IsLeader)?)?;
                 shared.addresses.set_advertised(NodeId(peer), address);
                 Party::Peer(NodeId(peer))
             }

@@ -9,7 +9,7 @@ use tracing::{debug, warn};
 use super::outlet::tells_readiness;
 use super::slots::{Replaced, Slot, Slots};
 use super::{Shared, Stream, clients, handshake};
-use crate::cluster::{Origin, Standing};
+use crate::cluster::Origin;
 use crate::machine::Command;
 use crate::rt::{self, TcpStream};
 use crate::wire::{self, Field, Framed, WireError};
@@ -87,7 +87,7 @@ async fn serve_peer(
             drop(frame);
             shared.check_version(peer, reader.version)?;
             if let Some(origin) = Origin::from_fields(&fields)? {
-                shared.meet(peer, Some(&origin), Standing::default())?;
+                shared.meet(peer, Some(&origin), /* is_leader */ false)?;
             }
             if tells_readiness(&message) {
                 match fields.get(Field::ReadyUpto)? {

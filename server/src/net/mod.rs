@@ -46,7 +46,7 @@ use crate::addresses::Addresses;
 use crate::buffers::{Buffers, Held};
 use crate::call::{Answer, Call};
 use crate::caller::Remote;
-use crate::cluster::{Cluster, Origin, Standing};
+use crate::cluster::{Cluster, Origin};
 use crate::compare::{self, Comparisons};
 use crate::config::STUCK_TICKS;
 use crate::rt::{self, Task, TcpListener};
@@ -229,20 +229,20 @@ impl Shared {
         }
     }
 
-    /// Checks what a peer says about itself, and stops an unused server at a mismatch.
+    /// Checks what a peer says about itself, and stops a founder that must not go on.
     fn meet(
         &self,
         peer: NodeId,
         origin: Option<&Origin>,
-        standing: Standing,
+        is_leader: bool,
     ) -> Result<(), WireError> {
-        if let Some(correction) = origin.and_then(|it| self.cluster.correction(peer, it, standing))
+        if let Some(correction) = origin.and_then(|other| self.cluster.correction(other, is_leader))
         {
             self.cluster.corrections.begin(correction);
             // No refusal, which would fail the call that adds this server. The peer calls again.
             return Err(WireError::Closed);
         }
-        let met = self.cluster.meet(peer, origin, standing);
+        let met = self.cluster.meet(peer, origin);
         if self.cluster.mismatch().is_some() || self.cluster.has_founded_again() {
             self.stop.cancel();
         }

@@ -40,8 +40,8 @@ pub struct World {
     pub clients: Mutex<Vec<Machine>>,
     /// The handles of the servers that run.
     pub handles: Mutex<BTreeMap<NodeId, Server>>,
-    /// The founders that are now started with `joins`.
-    rejoining: Mutex<BTreeSet<NodeId>>,
+    /// The servers that have started since they were founded.
+    started: Mutex<BTreeSet<NodeId>>,
     is_calm: AtomicBool,
 }
 
@@ -82,7 +82,7 @@ impl World {
             servers: Mutex::default(),
             clients: Mutex::default(),
             handles: Mutex::default(),
-            rejoining: Mutex::default(),
+            started: Mutex::default(),
             is_calm: AtomicBool::new(false),
         });
         for id in world.ids() {
@@ -107,12 +107,12 @@ impl World {
         self.servers.lock().unwrap()[&id]
     }
 
-    /// Empties a server's disk. A server with an odd ID returns with `joins`, as the manual says. The
-    /// others found again, as a program with the default settings does.
+    /// Empties a server's disk. For an even ID, the operator wrongly makes a founder's directory again,
+    /// which only a witness can show.
     pub fn wipe(&self, id: NodeId) {
         NodeDisk::of(self.machine(id)).wipe();
-        if id.0 % 2 == 1 {
-            self.rejoining.lock().unwrap().insert(id);
+        if id.0.is_multiple_of(2) {
+            self.started.lock().unwrap().remove(&id);
         }
     }
 
@@ -180,7 +180,6 @@ impl World {
     fn config(&self, id: NodeId) -> Config {
         let members = (1..=self.founders).map(NodeId).chain([id]);
         let mut config = Config::new("sim", id, "raft", members.map(|id| (id, address(id))));
-        config.joins = id.0 > self.founders;
         config.security = Security::Plaintext;
         config.election_timeout = ELECTION_TIMEOUT;
         config.snapshot_every = pick(&[8, 20, 60]);
@@ -202,6 +201,15 @@ impl World {
 }
 
 async fn start(world: &Arc<World>, config: Config) -> Result<Server, Error> {
+    let id = config.id;
+    if id.0 <= world.founders && !world.started.lock().unwrap().contains(&id) {
+        let founders = (1..=world.founders).map(NodeId);
+        match crate::found(&config.cluster, id, &config.dir, founders).await {
+            // An interrupted attempt has left the identity.
+            Ok(()) | Err(Error::Refused(_)) => {}
+            Err(error) => return Err(error),
+        }
+    }
     let (in_world, name, fs) = (world.clone(), format!("node {}", config.id), disk().await);
     let machine = blocking(move || Checked::open(&in_world, name, in_world.resources.clone(), fs));
     let mut machine = machine
@@ -218,7 +226,6 @@ async fn start(world: &Arc<World>, config: Config) -> Result<Server, Error> {
 /// Runs a server as a supervisor would: it starts it again whenever it has stopped.
 async fn serve(world: Arc<World>, mut config: Config) {
     let (id, monitor) = (config.id, &world.monitor);
-    config.joins |= world.rejoining.lock().unwrap().contains(&id);
     monitor.state().health.faults.start(id, now());
     world.handles.lock().unwrap().remove(&id);
     monitor.state().health.trouble(id);
@@ -235,6 +242,7 @@ async fn serve(world: Arc<World>, mut config: Config) {
         config.observer = Some(monitor.observer(id));
         let error = match start(&world, config.clone()).await {
             Ok(server) => {
+                world.started.lock().unwrap().insert(id);
                 world.handles.lock().unwrap().insert(id, server.clone());
                 let stopped = tokio::select! {
                     biased;
@@ -264,7 +272,7 @@ async fn serve(world: Arc<World>, mut config: Config) {
             // The injected error itself, and not only its consequence, `Poisoned`.
             None | Some(Error::Store(engine::Error::Io { .. })) => {}
             Some(Error::Io { what, .. })
-                if ["identity", "outvoted", "comparison"]
+                if ["set up", "identity", "outvoted", "comparison"]
                     .iter()
                     .any(|it| what.contains(it)) => {}
             // `Checked` has seen the fault that explains it.

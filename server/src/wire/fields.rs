@@ -51,10 +51,7 @@ pub enum Field {
     NamesCluster = 18,
     /// In a peer's hello.
     IsLeader = 19,
-    /// In a peer's hello or welcome: the members are no longer the founders, and the receiver is one.
-    ListsReceiver = 20,
-    /// In a peer's hello or welcome: its log has never had an entry.
-    IsUnused = 21,
+    // Older releases send 20 and 21.
     /// In a status.
     Stuck = 22,
     /// In a status.
@@ -79,6 +76,12 @@ pub enum Field {
     Headway = 32,
     /// In a leader's heartbeat: a commit waits for the receiver, whose log is behind.
     IsNeeded = 33,
+    /// In an origin.
+    Tickets = 34,
+    /// In a status.
+    Blank = 35,
+    /// In a status.
+    Waiting = 36,
 }
 
 /// A frame can't make its reader remember more fields than this.

@@ -128,6 +128,8 @@ pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Box<Status>, D:
         apply_lag: None,
         votes: Vec::new(),
         is_disputed: false,
+        waiting: None,
+        blank: None,
         metrics: Metrics::from_values(fixed.metrics),
     }))
 }
@@ -156,6 +158,8 @@ pub fn to_fields(status: &Status) -> Fields {
         .with(Field::ApplyLag, &status.apply_lag)
         .with(Field::Votes, &status.votes)
         .with(Field::IsDisputed, &status.is_disputed)
+        .with(Field::Waiting, &status.waiting)
+        .with(Field::Blank, &status.blank)
         .with(Field::Stuck, &status.stuck)
         .with(Field::StateAlarm, &status.state_alarm)
         .with(Field::IsRebuilding, &status.is_rebuilding)
@@ -177,6 +181,8 @@ pub fn complete(status: &mut Status, fields: &Fields) -> Result<(), WireError> {
     status.apply_lag = fields.get(Field::ApplyLag)?;
     status.votes = fields.get(Field::Votes)?;
     status.is_disputed = fields.get(Field::IsDisputed)?;
+    status.waiting = fields.get(Field::Waiting)?;
+    status.blank = fields.get(Field::Blank)?;
     status.stuck = fields.get(Field::Stuck)?;
     status.state_alarm = fields.get(Field::StateAlarm)?;
     status.is_rebuilding = fields.get(Field::IsRebuilding)?;

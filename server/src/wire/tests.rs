@@ -157,6 +157,8 @@ fn answers() {
         certificate_expiry: None,
         certificate_error: None,
         stuck: None,
+        waiting: None,
+        blank: None,
         state_alarm: None,
         is_rebuilding: false,
         comparisons: Vec::new(),
@@ -216,7 +218,7 @@ fn answers() {
         .complete(&Fields::decode(lag_and_votes).unwrap())
         .unwrap();
     assert_eq!(answer.fields().encode(Vec::new()), lag_and_votes);
-    let shown = "apply_lag: Some(5s), votes: [7], is_disputed: true";
+    let shown = "apply_lag: Some(5s), waiting: None, blank: None, votes: [7], is_disputed: true";
     assert!(format!("{answer:?}").contains(shown), "{answer:?}");
 
     let alarms = b"\x16\x03\x01\x01s\x17\x03\x01\x01a\x18\x01\x01\x19\x06\x01\x07\x02\x01\x09\x04";
@@ -240,6 +242,7 @@ fn sessions_and_origins_of_version_2() {
     check(Answer::Forgotten, &[10]);
     let origin = Origin {
         founders: vec![1, 2],
+        tickets: Vec::new(),
         cluster_id: Some(7),
         format: 2,
     };

@@ -5,21 +5,20 @@ use std::path::Path;
 use std::sync::Arc;
 
 use afterimage_engine::fs::Fs;
-use afterimage_engine::inspect::Inspector;
 use afterimage_engine::store::Store;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+use super::Workers;
 use super::lanes::Kind;
-use super::open::is_new;
-use super::{Thread, Workers};
+use crate::cluster::Origin;
 use crate::correction::Correction;
 use crate::identity::{FORMAT, Identity};
 use crate::net::Shared;
 use crate::{Error, Index, rt};
 
-/// Writes the cluster's ID once it is known. Only a used directory is tied to it, unless the cluster
-/// is a restored one. `store` keeps the directory locked meanwhile.
+/// Writes the cluster's ID once it is known. A founder waits until it has entries, because a stored
+/// ID ends its right to a first store. `store` keeps the directory locked meanwhile.
 pub async fn store_id(
     shared: Arc<Shared>,
     stop: CancellationToken,
@@ -41,10 +40,11 @@ pub async fn store_id(
             continue;
         };
         (identity.origin.cluster_id, identity.origin.format) = (Some(id), FORMAT);
+        identity.ticket = None;
         let (new, fs, dir) = (identity.clone(), fs.clone(), store.dir().to_owned());
         match rt::blocking(move || new.create(&*fs, &dir).and_then(|()| fs.sync_dir(&dir))).await {
             Ok(()) => {
-                cluster.set_stored(identity.origin);
+                cluster.set_stored(identity.origin, None);
                 info!(node, "the cluster's ID is {id:016x}");
                 break;
             }
@@ -67,6 +67,7 @@ pub async fn store_founders(shared: &Shared) -> Result<(), Error> {
     rt::blocking(move || {
         let mut identity = Identity::find(&*fs, &dir)?;
         identity.origin.founders = founders;
+        identity.ticket = None;
         let written = identity.create(&*fs, &dir).and_then(|()| fs.sync_dir(&dir));
         written.map_err(Error::io(format!(
             "write the identity of {}",
@@ -99,36 +100,50 @@ pub async fn correct(workers: &Workers, correction: Correction) -> Result<(), Er
         cluster.corrections.finish();
         return Ok(());
     }
-    let node = config.id.0;
-    match correction {
-        Correction::Founders(_) => info!(
-            node,
-            "this server is a member of a cluster whose founders are not its `members`"
-        ),
-        Correction::Cluster(id) => warn!(
-            node,
-            "this server joins the cluster {id:016x}, and forgets another that has called it"
-        ),
-    }
     let (fs, dir) = (rt::disk().await, config.dir.clone());
     let corrected = rt::blocking(move || {
-        let failed = || Error::io(format!("set up {} again", dir.display()));
         let mut identity = Identity::find(&*fs, &dir)?;
-        // First: after a crash, the old identity brings about the same correction. The next open
-        // finds the directory empty, and begins in doubt.
-        remove_empty_store(&*fs, &dir).map_err(failed())?;
-        let origin = &mut identity.origin;
+        let node = identity.id.0;
+        let failed = || Error::io(format!("write a new identity of {}", dir.display()));
+        let mut origin = Origin {
+            format: FORMAT,
+            ..Origin::default()
+        };
+        // The store goes first. After a crash, the old identity opens an empty directory in doubt, and
+        // the same correction can come again.
         match correction {
-            Correction::Founders(founders) => origin.founders = founders,
+            // The file decides: another peer may have named its cluster since the check in memory.
+            Correction::Found(tickets) if !tickets.admit(identity.id, identity.ticket) => {
+                return Ok(None);
+            }
+            Correction::Found(tickets) => {
+                let id = tickets.cluster_id();
+                info!(
+                    node,
+                    "this server becomes a founder of the cluster {id:016x}"
+                );
+                remove_empty_store(&*fs, &dir)
+                    .and_then(|()| Identity::unmark_opened(&*fs, &dir))
+                    .map_err(failed())?;
+                (origin.founders, origin.tickets) = tickets.0.into_iter().unzip();
+            }
             Correction::Cluster(id) => {
-                (origin.founders, origin.cluster_id, origin.format) =
-                    (Vec::new(), Some(id), FORMAT);
+                warn!(
+                    node,
+                    "this server joins the cluster {id:016x}, and forgets another that has called it"
+                );
+                remove_empty_store(&*fs, &dir).map_err(failed())?;
+                origin.cluster_id = Some(id);
             }
         }
+        (identity.origin, identity.ticket) = (origin, None);
         let written = identity.create(&*fs, &dir).and_then(|()| fs.sync_dir(&dir));
-        written.map(|()| identity.origin).map_err(failed())
+        written.map(|()| Some(identity.origin)).map_err(failed())
     });
-    cluster.set_corrected(corrected.await?);
+    match corrected.await? {
+        Some(origin) => cluster.set_corrected(origin),
+        None => cluster.corrections.finish(),
+    }
     Ok(())
 }
 
@@ -148,8 +163,11 @@ fn remove_empty_store(fs: &dyn Fs, dir: &Path) -> io::Result<()> {
 /// may have written new ones since, and no start accepts those without an identity.
 pub async fn restore_if_deleted(shared: &Shared) {
     let (fs, dir) = (rt::disk().await, shared.config.dir.clone());
-    let mut identity = Identity::new(&shared.config);
+    let mut identity = Identity::blank(&shared.config);
     identity.origin = shared.cluster.origin();
+    identity
+        .ticket
+        .take_if(|_| shared.cluster.ticket().is_none());
     // An ID that was learned and not yet stored needs a newer version of the file.
     if identity.origin.format < FORMAT {
         identity.origin.cluster_id = None;
@@ -161,27 +179,4 @@ pub async fn restore_if_deleted(shared: &Shared) {
             "can't make sure that the file `identity` exists: {error}"
         );
     }
-}
-
-/// After a mismatch has stopped the server, lets its next start take the corrected settings as a
-/// first start would. A directory that has taken part in an election stays as it is.
-pub async fn forget_if_new(shared: Arc<Shared>) -> Result<(), Error> {
-    let forget = async move {
-        let fs = rt::disk().await;
-        rt::blocking(move || {
-            let config = &shared.config;
-            // A store refuses a directory that is in doubt, as a joiner's is.
-            let locked = Inspector::open_to_repair(fs.clone(), &config.dir)?;
-            if is_new(&locked.verify()?.opens?) {
-                let what = format!("remove the identity of {}", config.dir.display());
-                // The store too: its file `member` says whether this start has founded a cluster.
-                remove_empty_store(&*fs, &config.dir)
-                    .and_then(|()| Identity::remove(&*fs, &config.dir))
-                    .map_err(Error::io(what))?;
-            }
-            Ok(())
-        })
-        .await
-    };
-    Thread::spawn("raft-identity", forget)?.join().await
 }

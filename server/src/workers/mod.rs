@@ -29,7 +29,6 @@ use afterimage_engine::{Job, Step};
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 
-pub use self::identity::forget_if_new;
 pub use self::inbox::{Inbox, Queues, Work};
 pub use self::open::{Parts, open};
 pub use self::repair::Running;

@@ -95,7 +95,6 @@ pub async fn open(parts: Parts) -> Result<Running, Error> {
             None
         };
         shared.cluster.set_restoring(starting.is_some());
-        shared.cluster.set_joins(shared.config.joins);
         if shared.cluster.is_used() {
             // A peer may ask before the first tick.
             shared.cluster.set_members(node.membership());
@@ -134,7 +133,7 @@ pub fn host(shared: &Shared, fs: Arc<dyn Fs>) -> Host {
     Host { fs, env }
 }
 
-pub fn is_new(report: &Report) -> bool {
+fn is_new(report: &Report) -> bool {
     report.hard_state == HardState::default() && report.last_index == Index(0)
 }
 
@@ -150,12 +149,8 @@ fn open_node(
         why: why.to_owned(),
     };
     // Before the store is opened, so that another server's directory is not even recovered.
-    let identity = match Identity::read(&*fs, config)? {
-        Some(found) => found,
-        None if config.joins || config.may_found => Identity::new(config),
-        None => return Err(refuse("it has no file `identity`, and `may_found` is off")),
-    };
-    shared.cluster.set_stored(identity.origin.clone());
+    let identity = Identity::read(&*fs, config)?.unwrap_or_else(|| Identity::blank(config));
+    (shared.cluster).set_stored(identity.origin.clone(), identity.ticket);
     let (addresses, cluster) = (shared.addresses.clone(), shared.cluster.clone());
     let mut machine = Machine::new(machine, addresses, cluster);
     (machine.activities, machine.comparisons) =

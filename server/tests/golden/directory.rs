@@ -13,7 +13,7 @@ use afterimage_server::{Client, ClientConfig, Error, Index, NodeId, Server, Stat
 
 use super::socket::{Socket, sized};
 use super::{config, copy, golden, nowhere, patiently};
-use crate::cluster::{Chain, PATIENCE, Port};
+use crate::cluster::{Chain, PATIENCE, Port, found_if_missing};
 use crate::machines::Stored;
 
 const NODES: [&str; 2] = ["node-1", "node-2"];
@@ -49,7 +49,9 @@ impl Pair {
         let id = self.servers.len() as u64 + 1;
         let addresses = self.ports.each_ref().map(Port::address);
         let mut config = config(parent, id, &addresses[..known]);
-        config.joins = id == 2;
+        if id == 1 {
+            found_if_missing(&config).await;
+        }
         config.election_timeout = Duration::from_millis(300);
         config.snapshot_every = snapshot_every;
         let server = Server::start_on(port.listen(), config, Chain::default()).await;

@@ -3,6 +3,7 @@
 #![allow(clippy::disallowed_methods, reason = "a test's own files are real")]
 
 mod directory;
+mod founding;
 mod socket;
 mod version_2;
 mod wire;

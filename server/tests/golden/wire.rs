@@ -24,7 +24,7 @@ use tokio::net::TcpListener;
 
 use super::socket::{Socket, sized};
 use super::{config, copy, golden, nowhere, patiently};
-use crate::cluster::{Chain, Port, until};
+use crate::cluster::{Chain, Port, found_if_missing, until};
 
 /// No timer fires, so the server sends only what the conversation causes.
 const NEVER: Duration = Duration::from_hours(1);
@@ -88,6 +88,7 @@ async fn play(name: &str, parent: &Path, election_timeout: Duration) {
     let listener = peer.listen();
     let mut config = config(parent, 1, &[nowhere(1), peer.address()]);
     config.election_timeout = election_timeout;
+    found_if_missing(&config).await;
     let server = Server::start_on(own.listen(), config, Chain::default()).await;
     let server = server.unwrap();
 
@@ -179,6 +180,7 @@ async fn a_server_speaks_versions_2_to_5_with_its_clients() {
     let mut config = config(parent.path(), 1, &[nowhere(1)]);
     let timeout = Duration::from_millis(150);
     config.election_timeout = timeout;
+    found_if_missing(&config).await;
     let server = Server::start_on(own.listen(), config, Chain::default()).await;
     let server = server.unwrap();
     until(&server, |status| status.has_sessions).await;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::process::Stdio;
 use std::time::Duration;
 
-use afterimage_server::{Client, ClientConfig, Error, NodeId, Role, Status};
+use afterimage_server::{Client, ClientConfig, Error, NodeId, Role, Status, found};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -46,7 +46,6 @@ impl Cluster {
                 id: id.0,
                 dir: dir.path().join(id.to_string()),
                 members: known.map(|(n, port)| (n.0, port.address())).collect(),
-                joins: id == SPARE,
                 gate: dir.path().join("gate"),
                 ..common.clone()
             };
@@ -69,6 +68,12 @@ impl Cluster {
     pub async fn start(&mut self, ids: &[NodeId]) {
         for id in ids {
             let path = self.dir.path().join(format!("{id}.settings"));
+            let is_first_start = !path.exists();
+            if is_first_start && FOUNDERS.contains(id) {
+                let settings = &self.settings[id];
+                let founders = settings.members.iter().map(|(id, _)| NodeId(*id));
+                found(CLUSTER, *id, &settings.dir, founders).await.unwrap();
+            }
             std::fs::write(&path, postcard::to_vec(&self.settings[id]).unwrap()).unwrap();
             let process = Command::new(std::env::current_exe().unwrap())
                 .args(["--exact", ANY_TEST, "--nocapture"])

@@ -19,7 +19,6 @@ pub struct Settings {
     pub id: u64,
     pub dir: PathBuf,
     pub members: Vec<(u64, String)>,
-    pub joins: bool,
     pub gate: PathBuf,
     /// The least size of a snapshot.
     pub state_bytes: usize,
@@ -74,7 +73,6 @@ pub async fn serve_if_asked() {
     let settings: Settings = postcard::from_bytes(&std::fs::read(path).unwrap()).unwrap();
     let members = settings.members.iter().map(|(id, at)| (NodeId(*id), at));
     let mut config = Config::new(CLUSTER, NodeId(settings.id), &settings.dir, members);
-    config.joins = settings.joins;
     config.election_timeout = Duration::from_millis(settings.election_ms.unwrap_or(300));
     config.store.reserve_bytes = settings.reserve_bytes.unwrap_or(config.store.reserve_bytes);
     if settings.purges_early {

@@ -4,7 +4,7 @@ use afterimage_server::{Client, ClientConfig, Config, NodeId, Server};
 use tokio::process::Command;
 
 use super::{Ports, example, patiently};
-use crate::cluster::Chain;
+use crate::cluster::{Chain, found_if_missing};
 
 const PAGE: &str = include_str!("../../../docs/replicate.md");
 
@@ -57,6 +57,7 @@ async fn the_example_opens_a_snapshot_of_the_released_one() {
     let address = list.split(',').next().unwrap();
     let members = [(NodeId(1), address)];
     let config = Config::new("counter", NodeId(1), dir.path().join("data-1"), members);
+    found_if_missing(&config).await;
     let server = Server::start(config, Chain::default()).await.unwrap();
     let mut client = Client::new(ClientConfig::new("counter", members)).unwrap();
     client.propose("-42").await.unwrap();

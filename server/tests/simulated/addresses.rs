@@ -76,11 +76,7 @@ async fn lose_the_resolver(ledger: Ledger) -> Met {
 /// Member 4 is added at a wrong address. That is corrected while member 3 is down, and 4 then leads.
 async fn correct_an_address(ledger: Ledger) -> Met {
     let machines = SERVERS.map(|id| ledger.start(id, move || small::config(id, &SERVERS)).id());
-    ledger.start(4, || {
-        let mut config = small::config(4, &[1, 2, 3, 4]);
-        config.joins = true;
-        config
-    });
+    ledger.join(4, || small::config(4, &[1, 2, 3, 4]));
     let (mut operator, added) = (small::client(&SERVERS, LONG, ELECTION_TIMEOUT), NodeId(4));
     operator.add_learner(added, address(9)).await.unwrap();
     sleep(2 * ELECTION_TIMEOUT).await;

@@ -9,6 +9,7 @@ use afterimage_server::engine::__private::LaterRule;
 use afterimage_server::{
     Backup, Client, Config, Error, Freshness, InMemory, NodeId, Server, Survivor,
 };
+use madsim::net::NetSim;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::time::sleep;
 
@@ -48,20 +49,41 @@ impl Machine {
         Handle::current().restart(self.1);
     }
 
-    /// Without founders, it joins.
+    /// With founders, it founds the cluster in the directory `old`.
     pub fn serve(self, dir: &str, founders: &[u64]) {
         let mut config = small::config(self.0, &[founders, &[self.0]].concat());
-        (config.dir, config.joins) = (dir.into(), founders.is_empty());
-        config.may_found = dir == "old";
+        config.dir = dir.into();
         config.store.chunk_bytes = pick(&[16, 4096]);
-        self.serve_with(config);
+        self.launch(config, dir == "old" && !founders.is_empty());
     }
 
     pub fn serve_with(self, config: Config) {
-        self.node().spawn(async {
+        self.launch(config, /* is_founder */ false);
+    }
+
+    fn launch(self, config: Config, is_founder: bool) {
+        self.node().spawn(async move {
+            if is_founder {
+                small::found_if_empty(&config).await;
+            }
             let server = Server::start(config, InMemory::<Kv>::default()).await;
             server.expect("it does not start").stopped().await.unwrap();
         });
+    }
+
+    /// A founder gets entries, and loses power before it can store the cluster's ID.
+    async fn catch_up_and_crash(self, founders: &[u64]) {
+        let link = NetSim::current();
+        link.clog_node(self.1);
+        self.serve("old", founders);
+        sleep(ELECTION_TIMEOUT).await;
+        for nth in 1..=draw(1..8) {
+            self.disk()
+                .fail_nth(FaultKind::Eio, "create:*identity.tmp", nth);
+        }
+        link.unclog_node(self.1);
+        sleep(3 * ELECTION_TIMEOUT).await;
+        self.reboot(Crash::PowerCut);
     }
 
     /// Joins, and loses power at one of its next operations.
@@ -153,11 +175,11 @@ pub async fn add(servers: &[u64], id: u64) -> Result<(), Error> {
 async fn scenario() -> Met {
     let (machines, mut met) = ([1, 2, 3, 4, 5, 6].map(Machine::new), Met::new());
     let [one, two, joined, spare, vault, late] = machines;
-    one.serve("old", &[1, 2]);
-    two.serve("old", &[1, 2]);
+    one.serve("old", &[1, 2, 6]);
+    two.serve("old", &[1, 2, 6]);
     joined.serve("old", &[]);
     add(&[1, 2], 3).await.unwrap();
-    late.join_and_crash("old", &[1, 2]).await;
+    late.catch_up_and_crash(&[1, 2, 6]).await;
     // What was acknowledged.
     let text = Arc::new(Mutex::new(String::new()));
     let written = text.clone();
@@ -207,6 +229,9 @@ async fn scenario() -> Met {
     );
 
     heir.serve("new", &[heir.0]);
+    sleep(ELECTION_TIMEOUT).await;
+    let status = client(&[heir.0]).status(NodeId(heir.0)).await.unwrap();
+    assert_eq!(status.waiting, None, "it does not start as a member");
     let kept = read(heir.0, Freshness::Linearizable).await;
     let sent: String = (0..=text.lock().unwrap().matches(',').count())
         .map(|number| format!("{number},"))

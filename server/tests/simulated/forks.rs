@@ -80,11 +80,18 @@ struct Servers {
     stopped: BTreeMap<u64, Error>,
     /// Before the next start of these servers, the operator accepts the loss.
     consents: BTreeSet<u64>,
+    /// The founders that have not started yet.
+    to_found: BTreeSet<u64>,
 }
 
 impl Cluster {
     fn get(&self) -> MutexGuard<'_, Servers> {
         self.0.lock().unwrap()
+    }
+
+    fn found(&self, config: Config) {
+        self.get().to_found.insert(config.id.0);
+        self.start(config);
     }
 
     fn start(&self, config: Config) {
@@ -96,6 +103,9 @@ impl Cluster {
 
     async fn serve(self, id: u64) {
         let config = self.get().configs[&id].clone();
+        if self.get().to_found.remove(&id) {
+            small::found_if_empty(&config).await;
+        }
         if self.get().consents.remove(&id) {
             let inspector = Inspector::open_to_repair(afterimage_madsim::disk().await, &config.dir);
             let accepted = inspector.unwrap().accept_loss(&CountingEnv::default());
@@ -157,7 +167,7 @@ async fn return_late(cluster: Cluster) -> Met {
     for id in [1, 2, 3] {
         let mut config = small::config(id, &[1, 2, 3]);
         (config.snapshot_every, config.commit_every) = (1000, 1000);
-        cluster.start(config);
+        cluster.found(config);
     }
     write(&mut client(&[1, 2, 3]), "-", 1).await;
     sleep(5 * ELECTION_TIMEOUT).await;
@@ -215,11 +225,11 @@ async fn add_the_founder_again(cluster: Cluster) -> Met {
         // After a loss, a joiner must be able to reach the servers that its log does not name yet.
         let known = if joins { &[1, 2, 3][..] } else { &[id] };
         let mut config = small::config(id, known);
-        (config.joins, config.snapshot_every, config.append_bytes_max) = (joins, 1000, 1);
+        (config.snapshot_every, config.append_bytes_max) = (1000, 1);
         config
     };
     let mut operator = client(&[1, 2, 3]);
-    cluster.start(config(1, false));
+    cluster.found(config(1, false));
     for id in [2, 3] {
         cluster.start(config(id, true));
         operator.add_learner(NodeId(id), address(id)).await.unwrap();

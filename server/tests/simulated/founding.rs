@@ -1,8 +1,8 @@
-//! An operator gives the servers different first members, starts some late, and lets a majority
-//! found the cluster a second time on empty directories.
+//! An operator founds the servers offline with different founders, starts some late, and founds a
+//! majority a second time on empty directories. `founding_calls.rs` founds running servers.
 //!
 //! Servers that never meet can't help founding two clusters. So a run requires that they stay
-//! apart, that an unused server which can reach a different cluster stops, and that a majority of
+//! apart, that a server whose founders leave out a peer that calls it stops, and that a majority of
 //! founders serves if nobody contradicts it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,7 +32,7 @@ struct Site {
 }
 
 impl Site {
-    /// Starts a server on an empty directory.
+    /// Founds a server on an empty directory, and starts it.
     fn set_up(&mut self, id: u64, founders: &[u64], founding: u64) {
         let mut config = small::config(id, founders);
         config.dir = format!("raft-{founding}").into();
@@ -85,7 +85,7 @@ impl Site {
     /// Starts the servers one by one, some of them with other founders than `all`.
     async fn found(&mut self, all: &[u64], mistakes_in_8: u64) {
         let mut waiting = all.to_vec();
-        // Each server that lists a used one of another cluster, with that one.
+        // Each server that is called by one which its own founders leave out, with that one.
         let mut doomed = Vec::new();
         while !waiting.is_empty() {
             let id = waiting.remove(draw(0..waiting.len() as u64) as usize);
@@ -94,10 +94,16 @@ impl Site {
                 let keeps_in_3 = draw(0..3);
                 founders.retain(|other| *other == id || draw(0..3) < keeps_in_3);
             }
-            let differs =
-                |other: &&u64| self.used.contains(other) && self.clusters[other].0 != founders;
-            doomed.extend(founders.iter().find(differs).map(|other| (id, *other)));
+            let calls = |other: &&u64| {
+                let is_left_out = !founders.contains(other) && self.clusters[other].0.contains(&id);
+                is_left_out && !self.has_stopped(**other)
+            };
+            let caller = self.clusters.keys().find(calls).copied();
             self.set_up(id, &founders, 1);
+            if let Some(caller) = caller {
+                sleep(ELECTION_TIMEOUT / 2).await;
+                doomed.extend((!self.has_stopped(caller)).then_some((id, caller)));
+            }
             if pick(&[true, false]) {
                 sleep_ms(0..300).await;
                 continue;
@@ -120,7 +126,7 @@ impl Site {
             let (own, others) = (&self.clusters[&id].0, &self.clusters[&other].0);
             assert!(
                 self.has_stopped(id),
-                "node {id} with the founders {own:?} runs beside node {other} with {others:?}"
+                "of different clusters, node {id} with the founders {own:?} runs beside node {other} with {others:?}"
             );
             self.met.push("an unused server has stopped");
         }
@@ -191,7 +197,7 @@ fn campaign() {
 
 #[test]
 fn seeded_bugs_are_detected() {
-    small::detect(LaterRule::FoundersAreCompared, 2, "runs beside", run);
+    small::detect(LaterRule::FoundersAreCompared, 2, "different clusters", run);
     small::detect(
         LaterRule::ClusterIdsAreCompared,
         13,
@@ -242,9 +248,9 @@ fn a_founder_does_not_serve_until_it_has_marked_its_directory_as_opened() {
             let results = results.clone();
             async move {
                 sleep(ELECTION_TIMEOUT).await;
-                let started =
-                    Server::start(small::config(1, &[1, 2]), Ledger::default().machine(1));
-                let started = started.await;
+                let config = small::config(1, &[1, 2]);
+                small::found_if_empty(&config).await;
+                let started = Server::start(config, Ledger::default().machine(1)).await;
                 let error = started.as_ref().err().map(Error::to_string);
                 results.lock().unwrap().push(error);
             }

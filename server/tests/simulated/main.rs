@@ -15,6 +15,7 @@ mod disaster;
 mod durable;
 mod forks;
 mod founding;
+mod founding_calls;
 mod impatience;
 mod insight;
 mod kv;

@@ -132,6 +132,7 @@ impl Cluster {
             // A snapshot would spare a follower its backlog.
             (config.backlog_max, config.snapshot_every) = (backlog_max, 100_000);
         }
+        small::found_if_empty(&config).await;
         let server = Server::start(config, Costly(id, self.clone())).await;
         let server = server.unwrap();
         self.get().servers.insert(id, server.clone());

@@ -186,7 +186,7 @@ async fn old_member_returns() -> Met {
     while !starts.is_empty() {
         let (machine, dir) = starts.remove(draw(0..starts.len() as u64) as usize);
         let mut config = small::config(machine.0, &ALL);
-        (config.dir, config.joins) = (dir.into(), true);
+        config.dir = dir.into();
         machine.serve_with(config);
         sleep_ms(50..1500).await;
     }
@@ -316,11 +316,4 @@ fn seeded_bugs_are_detected() {
     small::detect(LaterRule::RestoresRaiseTheTerm, 0, "term goes back", run);
     let run = || operate(old_member_returns());
     small::detect(LaterRule::JoinersFollowTheLeader, 0, "but node", run);
-    let run = || operate(wiped_with_todays_members());
-    small::detect(
-        LaterRule::WipedMembersLearnTheFounders,
-        0,
-        "the founders",
-        run,
-    );
 }

@@ -49,26 +49,26 @@ const LOST_COMMIT: &[&str] = &[
 ];
 
 bugs! {
-    Rule::FailedSyncsAreFinal, 1732, LOST_FILES, quick;
+    Rule::FailedSyncsAreFinal, 1822, LOST_FILES, quick;
     Rule::SegmentsAreWrittenBeforeTheyAreNamed, 291, LOST_FILES, quick;
-    Rule::CleaningWaitsForTheSnapshot, 1239, LOST_FILES, quick;
-    Rule::OneVoteATerm, 636, &["two leaders of term"], quick;
-    Rule::FollowersAcknowledgeWhatIsDurable, 410, &["remembers more of it"], quick;
-    Rule::ReadsAskAQuorum, 1439, &["not linearizable"], quick;
-    Rule::InstallsBringTheirMembers, 143, &["two memberships at"], quick;
+    Rule::CleaningWaitsForTheSnapshot, 1378, LOST_FILES, quick;
+    Rule::OneVoteATerm, 676, &["two leaders of term"], quick;
+    Rule::FollowersAcknowledgeWhatIsDurable, 434, &["remembers more of it"], quick;
+    Rule::ReadsAskAQuorum, 1455, &["not linearizable"], quick;
+    Rule::InstallsBringTheirMembers, 147, &["two memberships at"], quick;
     LaterRule::MachinesRunOutsideTheNode, 6, &["does not report its status"], slow;
     LaterRule::StalledLeadersHandOver, 859, &["the disk of leader"], quick;
     LaterRule::LaggingLeadersHandOver, 118, &["the state machine of leader"], quick;
-    LaterRule::SuccessorsHaveApplied, 116, &["hands over to node"], slow;
-    LaterRule::PiecesFollowTheLink, 4136, &["unavailable"], thin;
-    LaterRule::LogsAreKeptForCatchingUp, 439, &["does not catch up"], thin;
+    LaterRule::SuccessorsHaveApplied, 127, &["hands over to node"], slow;
+    LaterRule::PiecesFollowTheLink, 6425, &["unavailable"], thin;
+    LaterRule::LogsAreKeptForCatchingUp, 622, &["does not catch up"], thin;
     LaterRule::LearnersThatKeepUpArePromoted, 250, &["is not promoted"], distant;
     LaterRule::ChangesKeepAWorkingMajority, 3574, &["accepts the voters"], quick;
     LaterRule::RemovedMembersAreTold, 104, &["is not told of its removal"], quick;
     LaterRule::SnapshotsFollowFreeSpace, 289, &["out of space"], finite;
     LaterRule::TrailsFollowFreeSpace, 500, &["out of space"], finite;
     LaterRule::FollowersCatchUpToRead, 2, &["not linearizable"], quick;
-    LaterRule::LostForwardsAreUnknown, 89, &["reported as without effect", "two indexes of the write"], quick;
+    LaterRule::LostForwardsAreUnknown, 111, &["reported as without effect", "two indexes of the write"], quick;
     LaterRule::DamagedTailsAreNotTorn, 1141, &["no repair", "two terms of committed entry", "has another history"], damaged;
     LaterRule::DamagedFilesAreKept, 61, &["no repair"], damaged;
     LaterRule::LostEntriesStillCountInVotes, 733, LOST_COMMIT, damaged;

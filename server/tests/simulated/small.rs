@@ -12,7 +12,7 @@ use afterimage_madsim::{Error as TestError, Test};
 use afterimage_server::engine::__private::LaterRule;
 use afterimage_server::{
     Client, ClientConfig, Config, Error, Index, NodeId, Security, Server, SnapshotSource,
-    StateMachine,
+    StateMachine, found,
 };
 use madsim::rand::{Rng, thread_rng};
 use madsim::runtime::{Handle, NodeHandle};
@@ -49,6 +49,15 @@ pub fn config(id: u64, founders: &[u64]) -> Config {
     config.store.trailing_entries = 0;
     config.store.reserve_bytes = 0;
     config
+}
+
+/// Makes a server a founder with all its `members`, unless it has a directory.
+pub async fn found_if_empty(config: &Config) {
+    let founders = config.members.keys().copied();
+    match found(&config.cluster, config.id, &config.dir, founders).await {
+        Ok(()) | Err(Error::Refused(_)) => {}
+        Err(error) => panic!("{error}"),
+    }
 }
 
 pub fn client_config(
@@ -103,15 +112,31 @@ impl Ledger {
         applied.iter().flatten().map(|(_, at)| *at).collect()
     }
 
-    /// Starts a server on a new machine, with the settings that `config` gives at each start.
+    /// Starts a founder on a new machine, with the settings that `config` gives at each start.
     pub fn start(
         &self,
         id: u64,
         config: impl Fn() -> Config + Send + Sync + 'static,
     ) -> NodeHandle {
+        self.launch(id, /* is_founder */ true, config)
+    }
+
+    /// Like `start`, for a server on an empty directory.
+    pub fn join(&self, id: u64, config: impl Fn() -> Config + Send + Sync + 'static) -> NodeHandle {
+        self.launch(id, /* is_founder */ false, config)
+    }
+
+    fn launch(
+        &self,
+        id: u64,
+        is_founder: bool,
+        config: impl Fn() -> Config + Send + Sync + 'static,
+    ) -> NodeHandle {
         // Weak, or the runtime and the ledger would keep each other alive.
         let weak = Arc::downgrade(&self.0);
-        server_machine(id, move || Ledger(weak.upgrade().unwrap()).serve(config()))
+        server_machine(id, move || {
+            Ledger(weak.upgrade().unwrap()).serve(config(), is_founder)
+        })
     }
 
     /// A state machine that reports to this ledger.
@@ -119,8 +144,11 @@ impl Ledger {
         Reporter(id, self.clone())
     }
 
-    async fn serve(self, config: Config) {
+    async fn serve(self, config: Config, is_founder: bool) {
         let id = config.id.0;
+        if is_founder {
+            found_if_empty(&config).await;
+        }
         let server = Server::start(config, self.machine(id)).await.unwrap();
         self.get().running.insert(id, server.clone());
         let error = server.stopped().await.unwrap_err();

@@ -5,7 +5,7 @@ mod service;
 
 use afterimage_server::{NodeId, Server};
 
-use service::{Journal, Site, append};
+use service::{FOUNDERS, Journal, Site, append};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
@@ -16,7 +16,10 @@ async fn main() {
     };
     let parse = |id: &str| NodeId(id.parse().unwrap());
     if args[2] == "node" {
-        match Server::start(site.config(parse(&args[3])), Journal::default()).await {
+        // The released servers found their cluster from the configuration.
+        let mut config = site.config(parse(&args[3]));
+        config.joins = config.id.0 as usize > FOUNDERS;
+        match Server::start(config, Journal::default()).await {
             Ok(server) => {
                 println!("started");
                 server.stopped().await.unwrap();

@@ -61,7 +61,6 @@ impl Site {
     pub fn config(&self, id: NodeId) -> Config {
         let members = self.members(FOUNDERS.max(id.0 as usize));
         let mut config = Config::new("test", id, self.dir.join(id.to_string()), members);
-        config.joins = id.0 as usize > FOUNDERS;
         config.security = self.security(&format!("node-{id}"));
         config.election_timeout = Duration::from_millis(300);
         config.snapshot_every = 25;

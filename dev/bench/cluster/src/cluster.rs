@@ -154,10 +154,20 @@ impl Cluster {
             cluster.commands.push(command);
             cluster.nodes.push(node);
         }
-        if system == System::OpenRaft {
-            cluster.initialize_openraft().await?;
+        match system {
+            System::Afterimage | System::SlowAfterimage => cluster.found().await?,
+            System::OpenRaft => cluster.initialize_openraft().await?,
+            System::Etcd => {}
         }
         Ok(cluster)
+    }
+
+    async fn found(&self) -> Result {
+        let member = |node: &Endpoint| (NodeId(node.id), node.address.to_string());
+        let config = ClientConfig::new("kv", self.nodes.iter().map(member));
+        let operator = afterimage_server::Client::new(config)?;
+        operator.found(self.dir.path().join("receipt")).await?;
+        Ok(())
     }
 
     async fn initialize_openraft(&self) -> Result {

@@ -33,7 +33,6 @@ struct Cluster {
     ports: Ports,
     dir: TempDir,
     flags: &'static [&'static str],
-    is_founded: bool,
 }
 
 impl Cluster {
@@ -55,7 +54,6 @@ impl Cluster {
                 .args(["--nodes", &self.ports.list(), "--election-ms", "100"])
                 .args(self.flags)
                 .args(["--small", "--supervised", "node", &id.0.to_string()])
-                .args(self.is_founded.then_some("--joins"))
                 .current_dir(&self.dir)
                 .stdin(Stdio::piped())
                 .stdout(Stdio::piped())
@@ -224,10 +222,12 @@ async fn kill_under_load(flags: &'static [&'static str]) {
         ports: Ports::reserve(),
         dir: tempfile::tempdir().unwrap(),
         flags,
-        is_founded: false,
     };
     cluster.start(&NODES).await;
-    cluster.is_founded = true;
+    let mut operator = cluster.client_config();
+    operator.timeout = PATIENCE;
+    let receipt = cluster.dir.path().join("receipt");
+    Client::new(operator).unwrap().found(receipt).await.unwrap();
     let history = watch::Sender::new(History::default());
     let [shared, balanced] = [
         cluster.client_config(),
