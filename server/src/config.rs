@@ -59,8 +59,9 @@ pub struct Config {
     pub listen: Option<String>,
     /// Default: [`Security::Loopback`].
     pub security: Security,
-    /// Only a certificate with the DNS name `operator.CLUSTER` may change the members or the leader,
-    /// and take snapshots and backups. It needs TLS. Set it on every server. Default: `false`.
+    /// With TLS, only a certificate with the DNS name `operator.CLUSTER` may found the cluster, change
+    /// the members or the leader, and ask for snapshots, backups and comparisons. Without TLS, nothing
+    /// tells an operator from a client. Default: `true`.
     pub operators_only: bool,
     /// An election begins after one to two times this without a leader. Heartbeats are sent ten
     /// times as often. Default: 1 s.
@@ -125,7 +126,7 @@ impl Config {
             joins: false,
             listen: None,
             security: Security::default(),
-            operators_only: false,
+            operators_only: true,
             election_timeout: Duration::from_secs(1),
             snapshot_every: 100_000,
             snapshot_bytes: 256 << 20,
@@ -157,10 +158,6 @@ impl Config {
             format!("`election_timeout` must be in {timeouts:?}")
         } else if self.append_bytes_max.max(self.store.chunk_bytes) > MESSAGE_DATA_BYTES_MAX {
             "`append_bytes_max` and `store.chunk_bytes` must not be above 4 MiB".to_owned()
-        } else if self.operators_only
-            && matches!(self.security, Security::Loopback | Security::Plaintext)
-        {
-            "`operators_only` needs TLS".to_owned()
         } else if [self.machine_timeout, self.compare_every].contains(&Some(Duration::ZERO)) {
             "`machine_timeout` and `compare_every` must not be 0".to_owned()
         } else if self.snapshot_every == 0 {

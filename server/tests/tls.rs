@@ -335,18 +335,30 @@ async fn a_permanent_refusal_is_not_retried() {
 }
 
 #[tokio::test]
+async fn a_client_founds_a_cluster_only_if_the_server_allows_that() {
+    require!(program("openssl"));
+    let authority = Authority::new();
+    for operators_only in [true, false] {
+        let mut cluster = Cluster::stopped(1);
+        let mut config = cluster.config(ID);
+        config.security = authority.security("node-1");
+        config.operators_only &= operators_only;
+        cluster.join(config).await;
+        let receipt = cluster.dir.path().join("receipt");
+        match authority.client(&cluster).found(receipt).await {
+            Ok(_) if !operators_only => {}
+            Err(Error::Refused(why)) if operators_only && why.contains("`operator.test`") => {}
+            other => panic!("{operators_only}: {other:?}"),
+        }
+    }
+}
+
+#[tokio::test]
 async fn only_an_operator_operates_also_through_another_member() {
     require!(program("openssl"));
     let (authority, mut cluster, learner) = (Authority::new(), Cluster::stopped(1), NodeId(2));
     for id in [ID, learner] {
-        let mut config = cluster.config(id);
-        config.operators_only = true;
-        let plain = Server::start(config.clone(), Chain::default())
-            .await
-            .unwrap_err();
-        assert!(plain.to_string().contains("needs TLS"), "{plain}");
-        config.security = authority.security(&format!("node-{id}"));
-        cluster.start(config).await;
+        authority.start(&mut cluster, id).await;
     }
     for via in [ID, learner] {
         let path = cluster.dir.path().join(format!("backup-{via}"));
@@ -362,6 +374,7 @@ async fn only_an_operator_operates_also_through_another_member() {
                 client.remove(NodeId(9)).await,
                 client.transfer_leadership(ID).await,
                 client.snapshot(ID).await.map(drop),
+                client.compare_states().await.map(drop),
                 client.backup(path.with_extension(name)).await.map(drop),
             ] {
                 match result {

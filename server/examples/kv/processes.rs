@@ -27,7 +27,6 @@ pub async fn node(options: &Options, id: NodeId) -> Result {
     config.compare_every = Some(Duration::from_hours(1));
     config.election_timeout = Duration::from_millis(options.election_ms);
     config.security = options.security(&format!("node-{id}"))?;
-    config.operators_only = options.tls.is_some();
     if options.small || options.tiny {
         config.commit_every = 30;
         config.snapshot_every = 200;

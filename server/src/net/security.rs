@@ -26,7 +26,7 @@ impl Proof {
 
     pub fn is_operator(&self, cluster: &str) -> bool {
         match self {
-            Proof::NotNeeded => false,
+            Proof::NotNeeded => true,
             #[cfg(feature = "tls")]
             Proof::Certificate(certificate) => certificate
                 .check_name(format!("operator.{cluster}"))

@@ -72,7 +72,7 @@ impl Site {
 
     pub fn client(&self) -> Client {
         let mut config = ClientConfig::new("test", self.members(FOUNDERS));
-        config.security = self.security("client");
+        config.security = self.security("operator");
         config.timeout = Duration::from_secs(60);
         Client::new(config).unwrap()
     }
