@@ -6,13 +6,12 @@ use std::process::{Output, Stdio};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
-use super::{Ports, example, patiently};
+use super::{Ports, command, example, patiently};
 
 fn kv(ports: &Ports, args: &[&str]) -> Command {
-    let mut command = Command::new(example("kv"));
+    let mut command = command(example("kv"));
     command.args(["--nodes", &ports.list()]).args(args);
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
-    command.kill_on_drop(true);
     command
 }
 

@@ -14,16 +14,41 @@ mod operating;
 mod repair;
 mod tutorial;
 
-use std::path::PathBuf;
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+use std::process::{Output, Stdio};
 use std::time::Duration;
 
 use tokio::net::TcpSocket;
+use tokio::process::Command;
 
 /// Ends a test that hangs. No test comes near it.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 fn example(name: &str) -> PathBuf {
     afterimage_prerequisites::built(&format!("examples/{name}")).unwrap()
+}
+
+/// Its process is killed when the `Child` is dropped, and when the test's own process is killed.
+pub fn command(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::from(afterimage_prerequisites::children::command(program));
+    command.kill_on_drop(true);
+    command
+}
+
+/// Runs a script that starts servers in the background. None of them outlives the script or the test.
+async fn session(script: &str, dir: &Path) -> Output {
+    // The test holds the other end of the input, which the kernel closes however the test ends.
+    const GUARD: &str = "exec 3<&0 </dev/null; (read -r _ <&3; kill -9 0) >/dev/null 2>&1 & disown
+        trap 'jobs -p | xargs -r kill -9' EXIT; set -e";
+    let mut bash = Command::new("bash");
+    bash.args(["-c", &format!("{GUARD}\n{script}")]);
+    bash.current_dir(dir).process_group(0).stdin(Stdio::piped());
+    bash.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut bash = bash.spawn().unwrap();
+    let _input = bash.stdin.take();
+    let output = patiently("the session", bash.wait_with_output());
+    output.await.unwrap()
 }
 
 async fn patiently<T>(what: &str, future: impl Future<Output = T>) -> T {

@@ -1,10 +1,9 @@
 //! The commands of `docs/operating.md` print what the page shows, where `...` matches anything.
 
 use afterimage_prerequisites::{program, require};
-use tokio::process::Command;
 
 use super::tutorial::blocks;
-use super::{example, patiently};
+use super::{example, session};
 use crate::cluster::Port;
 
 const PAGE: &str = include_str!("../../../docs/operating.md");
@@ -35,8 +34,7 @@ async fn the_procedures_work_as_the_page_shows() {
     ] {
         std::os::unix::fs::symlink(&target, dir.path().join(target.file_name().unwrap())).unwrap();
     }
-    let mut script =
-        String::from("set -e; PATH=$PWD:$PATH; trap 'jobs -p | xargs -r kill -9' EXIT\n");
+    let mut script = String::from("PATH=$PWD:$PATH; export KV_ELECTION_MS=500\n");
     let mut steps: Vec<(&str, String)> = Vec::new();
     for line in blocks(&page, "console") {
         if let Some(command) = line.strip_prefix("$ ") {
@@ -46,11 +44,7 @@ async fn the_procedures_work_as_the_page_shows() {
             steps.last_mut().unwrap().1 += &format!("{line}\n");
         }
     }
-    let mut bash = Command::new("bash");
-    bash.args(["-c", &script])
-        .env("KV_ELECTION_MS", "500")
-        .current_dir(&dir);
-    let output = patiently("the session", bash.output()).await.unwrap();
+    let output = session(&script, dir.path()).await;
     let [printed, errors] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
     for ((command, shown), printed) in steps.iter().zip(printed.split('\0')) {
         assert!(matches(shown, printed), "$ {command}\n{printed}\n{errors}");

@@ -1,9 +1,8 @@
 //! The tutorial's program is the example `counter`, and its shell session prints what the page shows.
 
 use afterimage_server::{Client, ClientConfig, Config, NodeId, Server};
-use tokio::process::Command;
 
-use super::{Ports, example, patiently};
+use super::{Ports, command, example, session};
 use crate::cluster::{Chain, found_if_missing};
 
 const PAGE: &str = include_str!("../../../docs/replicate.md");
@@ -28,7 +27,7 @@ async fn the_session_prints_what_the_page_shows() {
     std::fs::create_dir_all(&built).unwrap();
     std::os::unix::fs::symlink(example("counter"), built.join("counter")).unwrap();
 
-    let mut script = String::from("set -e; trap 'jobs -p | xargs -r kill -9' EXIT\n");
+    let mut script = String::new();
     let mut shown = String::new();
     for line in blocks(PAGE, "console") {
         match line.strip_prefix("$ ") {
@@ -41,9 +40,7 @@ async fn the_session_prints_what_the_page_shows() {
     }
     assert!(!shown.is_empty(), "the page has no session");
 
-    let mut bash = Command::new("bash");
-    bash.args(["-c", &script]).current_dir(&dir);
-    let output = patiently("the session", bash.output()).await.unwrap();
+    let output = session(&script, dir.path()).await;
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(String::from_utf8_lossy(&output.stdout), shown, "{errors}");
     assert!(output.status.success(), "{errors}");
@@ -64,12 +61,8 @@ async fn the_example_opens_a_snapshot_of_the_released_one() {
     server.snapshot().await.unwrap();
     server.shutdown().await.unwrap();
 
-    let mut counter = Command::new(example("counter"));
+    let mut counter = command(example("counter"));
     counter.args(["serve", "1"]).env("MEMBERS", address);
-    let _running = counter
-        .current_dir(&dir)
-        .kill_on_drop(true)
-        .spawn()
-        .unwrap();
+    let _running = counter.current_dir(&dir).spawn().unwrap();
     assert_eq!(client.propose("2").await.unwrap(), b"-40");
 }

@@ -45,9 +45,9 @@ struct Released(Child, Lines<BufReader<ChildStdout>>);
 
 impl Released {
     fn spawn(version: &str, site: &Site, args: &[&str]) -> Self {
-        let mut command = Command::new(released_program(version).unwrap());
+        let mut command = crate::processes::command(released_program(version).unwrap());
         command.arg(&site.dir).arg(site.addresses.join(","));
-        command.args(args).kill_on_drop(true);
+        command.args(args);
         let spawned = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
         let mut child = spawned.unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();

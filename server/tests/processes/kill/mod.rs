@@ -15,7 +15,7 @@ use std::process::Stdio;
 use afterimage_server::{Client, ClientConfig, Error, Freshness, NodeId, Role, SharedClient};
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, BufReader};
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -50,14 +50,13 @@ impl Cluster {
             if self.running.contains_key(&id) {
                 continue;
             }
-            let mut node = Command::new(example("kv"))
+            let mut node = super::command(example("kv"))
                 .args(["--nodes", &self.ports.list(), "--election-ms", "100"])
                 .args(self.flags)
                 .args(["--small", "--supervised", "node", &id.0.to_string()])
                 .current_dir(&self.dir)
                 .stdin(Stdio::piped())
                 .stdout(Stdio::piped())
-                .kill_on_drop(true)
                 .spawn()
                 .unwrap();
             let mut lines = BufReader::new(node.stdout.take().unwrap()).lines();
