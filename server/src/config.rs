@@ -81,7 +81,8 @@ pub struct Config {
     /// The most data of entries in one message, but at least one entry. Default: 1 MiB.
     pub append_bytes_max: usize,
     /// The most clients that are connected at once. Beyond it, only `status` and the changes of
-    /// members and leader are served. Default: 1,024.
+    /// members and leader are served. The same holds once the process has used three quarters of its
+    /// limit of open files. Default: 1,024.
     pub clients_max: usize,
     /// Default: the engine's, but 5,000 entries are kept before a snapshot for slow followers.
     pub store: Options,

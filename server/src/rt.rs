@@ -10,6 +10,7 @@ mod platform {
     use std::fs::{DirBuilder, OpenOptions, Permissions, set_permissions};
     use std::io;
     use std::net::SocketAddr;
+    use std::os::fd::AsRawFd;
     use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
     use std::panic::{AssertUnwindSafe, catch_unwind};
     use std::path::Path;
@@ -34,6 +35,16 @@ mod platform {
         socket.set_reuseaddr(true)?;
         socket.bind(address)?;
         socket.listen(BACKLOG)
+    }
+
+    /// The soft limit of open files.
+    pub fn descriptor_limit() -> usize {
+        let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+        limit.map_or(usize::MAX, |limit| limit.try_into().unwrap_or(usize::MAX))
+    }
+
+    pub fn descriptor_of(stream: &TcpStream) -> usize {
+        stream.as_raw_fd() as usize
     }
 
     pub async fn disk() -> Arc<dyn Fs> {
@@ -190,6 +201,15 @@ mod platform {
 
     pub fn create_private_file(fs: &dyn Fs, path: &Path) -> std::io::Result<Box<dyn File>> {
         fs.create_new(path)
+    }
+
+    // A simulated socket takes no descriptor.
+    pub fn descriptor_limit() -> usize {
+        usize::MAX
+    }
+
+    pub fn descriptor_of(_: &TcpStream) -> usize {
+        0
     }
 
     pub async fn listen(address: std::net::SocketAddr) -> std::io::Result<TcpListener> {

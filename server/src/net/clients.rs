@@ -52,7 +52,7 @@ pub async fn serve(
     loop {
         let replaced = async {
             match slot {
-                Slot::Guest(party) => drop(slots.wait_as_guest(party).await),
+                Slot::Guest { party, .. } => drop(slots.wait_as_guest(party).await),
                 _ => pending().await,
             }
         };
@@ -235,8 +235,8 @@ async fn answer(
     working: Option<&Working>,
 ) -> Result<Held, crate::Error> {
     let mut _guest_call = None;
-    if let Slot::Guest(_) = slot {
-        if let Some(freed) = slots.client() {
+    if let Slot::Guest { is_reserved, .. } = *slot {
+        if !is_reserved && let Some(freed) = slots.client() {
             *slot = freed;
         } else {
             _guest_call = slots.guest_call().filter(|_| call.is_of_operator());

@@ -33,10 +33,11 @@ pub async fn serve(shared: Arc<Shared>, slots: Arc<Slots>, stream: TcpStream, fr
 
 async fn converse(shared: &Shared, slots: &Slots, stream: TcpStream) -> Result<!, WireError> {
     let limit = HANDSHAKE_TIMEOUTS * shared.config.election_timeout;
-    let accept = handshake::accept(shared, stream, |party| slots.admit(party));
+    let is_reserved = slots.descriptors.is_reserved(rt::descriptor_of(&stream));
+    let accept = handshake::accept(shared, stream, |party| slots.admit(party, is_reserved));
     let (framed, slot, access) = tokio::select! {
         biased;
-        _ = slots.begin_handshake() => Err(WireError::Refused("too many handshakes".to_owned())),
+        _ = slots.begin_handshake(is_reserved) => Err(WireError::Refused("too many handshakes".to_owned())),
         accepted = rt::timeout(limit, accept) => {
             accepted.unwrap_or(Err(WireError::TimedOut("in the handshake")))
         }

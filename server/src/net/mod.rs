@@ -4,6 +4,7 @@
 //! is read in `inbound`.
 
 mod clients;
+mod descriptors;
 pub mod forward;
 mod handshake;
 mod headways;
@@ -39,6 +40,7 @@ pub use self::link::{Links, NewLink};
 pub use self::tcp::{Target, connect_timed_out};
 pub use self::working::{Working, unless_silent};
 
+use self::descriptors::Descriptors;
 use self::slots::Slots;
 use self::throttle::Throttle;
 use crate::activity::Activities;
@@ -265,7 +267,8 @@ pub async fn run(
     mut links: mpsc::Receiver<NewLink>,
     mut errands: mpsc::Receiver<Errand>,
 ) {
-    let slots = Arc::new(Slots::new(shared.config.clients_max));
+    let descriptors = reserve_descriptors(&shared.config);
+    let slots = Arc::new(Slots::new(shared.config.clients_max, descriptors));
     let mut tasks = vec![
         Task::spawn(tick(shared.clone())),
         Task::spawn(report_suppressed(shared.clone())),
@@ -287,7 +290,14 @@ pub async fn run(
             Some(errand) = errands.recv() => Task::spawn(errand(shared.clone())),
             accepted = listener.accept() => match accepted {
                 Ok((stream, from)) => {
-                    spawn_connection(&shared, inbound::serve(shared.clone(), slots.clone(), stream, from))
+                    let is_reserved = descriptors.is_reserved(rt::descriptor_of(&stream));
+                    let serve = inbound::serve(shared.clone(), slots.clone(), stream, from);
+                    let task = spawn_connection(&shared, serve);
+                    if is_reserved {
+                        // Or a burst would fill the reserve before any of its handshakes is refused.
+                        rt::yield_now().await;
+                    }
+                    task
                 }
                 // For example, no file descriptor is left until a connection ends.
                 Err(error) => {
@@ -313,6 +323,21 @@ pub async fn run(
     }
     shared.withdraw_leadership();
     shared.lines.close();
+}
+
+fn reserve_descriptors(config: &Config) -> Descriptors {
+    let limit = rt::descriptor_limit();
+    let descriptors = Descriptors::new(limit, config.store.open_files);
+    if descriptors.unreserved() < config.clients_max {
+        warn!(
+            node = config.id.0,
+            "the limit of {limit} open files leaves room for fewer than {} clients, and \
+             `clients_max` is {}",
+            descriptors.unreserved(),
+            config.clients_max
+        );
+    }
+    descriptors
 }
 
 fn spawn_connection(

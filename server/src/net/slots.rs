@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use afterimage_engine::__private::LaterRule;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, oneshot};
 
+use super::descriptors::Descriptors;
 use crate::addresses::PEERS_MAX;
 use crate::{NodeId, lock};
 
@@ -57,12 +58,18 @@ pub enum Slot {
     Client {
         _permit: OwnedSemaphorePermit,
     },
-    /// All slots are taken, but it may ask for the status and make changes.
-    Guest(Party),
+    /// All slots are taken, or its descriptor is reserved. It may ask for the status and make changes.
+    Guest {
+        party: Party,
+        is_reserved: bool,
+    },
 }
 
 pub struct Slots {
+    pub descriptors: Descriptors,
     handshakes: Pool,
+    reserved_handshakes: Pool,
+    guests_max: usize,
     forwarders: Pool,
     clients: Arc<Semaphore>,
     /// Apart, so that a crowd of old clients replaces no operator.
@@ -75,30 +82,42 @@ pub struct Slots {
 }
 
 impl Slots {
-    pub fn new(clients_max: usize) -> Self {
+    pub fn new(clients_max: usize, descriptors: Descriptors) -> Self {
+        let guests_max = GUESTS_MAX.min(descriptors.guests_max());
         Slots {
+            descriptors,
+            guests_max,
+            reserved_handshakes: Pool::default(),
             handshakes: Pool::default(),
             forwarders: Pool::default(),
             clients: Arc::new(Semaphore::new(clients_max.min(Semaphore::MAX_PERMITS))),
             operators: Pool::default(),
             undeclared: Pool::default(),
-            guest_calls: Semaphore::new(GUESTS_MAX),
+            guest_calls: Semaphore::new(guests_max),
             shared_calls: Semaphore::new(SHARED_CALLS_MAX),
             peers: Mutex::default(),
         }
     }
 
-    pub fn begin_handshake(&self) -> Replaced {
-        self.handshakes.enter(HANDSHAKES_MAX)
+    pub fn begin_handshake(&self, is_reserved: bool) -> Replaced {
+        if is_reserved {
+            (self.reserved_handshakes).enter(self.descriptors.handshakes_max())
+        } else {
+            self.handshakes.enter(HANDSHAKES_MAX)
+        }
     }
 
-    pub fn admit(&self, party: Party) -> Result<Slot, String> {
+    pub fn admit(&self, party: Party, is_reserved: bool) -> Result<Slot, String> {
         if party == Party::Forwarder {
             return Ok(Slot::Forwarder(self.forwarders.enter(PEERS_MAX)));
         }
         let Party::Peer(peer) = party else {
             let may_be_guest = party != Party::Client && LaterRule::OperatorsNeedNoSlot.is_kept();
-            let guest = may_be_guest.then_some(Slot::Guest(party));
+            let guest = may_be_guest.then_some(Slot::Guest { party, is_reserved });
+            if is_reserved {
+                return guest
+                    .ok_or_else(|| format!("{TOO_MANY_CLIENTS} for its limit of open files"));
+            }
             return (self.client().or(guest)).ok_or_else(|| TOO_MANY_CLIENTS.to_owned());
         };
         let mut peers = lock(&self.peers);
@@ -119,8 +138,8 @@ impl Slots {
     /// Lets a guest wait for its next call.
     pub fn wait_as_guest(&self, party: Party) -> Replaced {
         match party {
-            Party::Operator => self.operators.enter(GUESTS_MAX),
-            _ => self.undeclared.enter(GUESTS_MAX),
+            Party::Operator => self.operators.enter(self.guests_max),
+            _ => self.undeclared.enter(self.guests_max),
         }
     }
 

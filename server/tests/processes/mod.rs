@@ -6,6 +6,7 @@
 
 mod availability;
 mod cluster;
+mod descriptors;
 mod disk;
 mod kill;
 mod kv;
