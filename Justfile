@@ -82,7 +82,7 @@ server-kill rounds="500" first_seed="1":
         AFTERIMAGE_SEED=$seed AFTERIMAGE_ROUNDS=$(({{rounds}} < 50 ? {{rounds}} : 50)) \
         cargo test --package afterimage-server processes::kill -- --nocapture || exit; done
 
-# A cluster of each released server, built from the history, is upgraded under load.
+# A cluster of the last release, built from the history, is upgraded under load.
 server-upgrade:
     server/tests/upgrade/build-released
     cargo test --package afterimage-server --test integration upgrade::

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::validate_address;
 use crate::founding::{FOUNDERS_MAX, Tickets};
-use crate::wire::{self, Fields, Version, WireError};
+use crate::wire::{self, Fields, WireError};
 use crate::{Error, NodeId, REQUEST_BYTES_MAX, Status, rt};
 
 /// The engine's client ID for all reads, which have no session.
@@ -28,7 +28,6 @@ pub enum Call {
     Promote(u64),
     Remove(u64),
     TransferLeadership(u64),
-    // From version 2 on.
     /// Begins the session of this client ID, which must never be sent in this call again.
     Register(u64),
     /// Postpones the end of a session, as each of its commands does.
@@ -38,7 +37,6 @@ pub enum Call {
         #[serde(with = "serde_bytes")]
         body: Vec<u8>,
     },
-    // From version 4 on.
     /// Asks the leader for an index that covers every command which was answered before.
     ReadIndex,
     /// Has any member apply its log up to such an index, which is the answer.
@@ -57,10 +55,8 @@ pub enum Call {
     /// The answers to these two are the pieces of a backup file. An empty one ends it.
     BeginBackup,
     NextPiece,
-    // From version 5 on.
     /// Has the leader commit the marker of a comparison, whose index is the answer.
     Compare,
-    // From version 6 on.
     /// Nobody waits any longer for the call with this number on a shared connection. That call still
     /// gets its one answer, and this gets none.
     Withdraw(u64),
@@ -145,18 +141,6 @@ impl Call {
             )
     }
 
-    /// The first version of the wire format that has it.
-    pub fn version(&self) -> Version {
-        match self {
-            Call::Command { .. } | Call::Read(_) | Call::Status => Version::V1,
-            Call::Compare => Version::V5,
-            Call::Withdraw(_) | Call::Found(_) => Version::V6,
-            _ if self.is_change() => Version::V1,
-            _ if self.needs_sessions() => Version::V2,
-            _ => Version::V4,
-        }
-    }
-
     /// Whether it is served even if all slots for clients are taken.
     pub fn is_of_operator(&self) -> bool {
         !self.is_command() && !self.is_read()
@@ -235,21 +219,18 @@ pub enum Answer {
     Unknown(String),
     TooLarge(u64),
     Status(#[serde(with = "crate::wire::status")] Box<Status>),
-    // From version 2 on, for the calls of sessions.
     Registered,
-    /// The cluster has not switched them on.
+    /// The cluster has not switched sessions on. A leader of 0.1.5 waits for every member with that.
     NoSessions,
     /// This attempt has had no effect. An earlier one may have had.
     Expired,
     /// An earlier attempt has had the effect, and its answer is gone.
     Forgotten,
-    // From version 4 on.
     /// No effect, and another server may do better.
     Elsewhere(String),
     Index(u64),
     /// A snapshot that covers this entry is not saved yet.
     Saving(u64),
-    // From version 5 on.
     /// The read waits for a slow query, perhaps its own. Another answer follows.
     Working,
 }

@@ -108,7 +108,7 @@ impl Caller {
             (Some(Outcome::Registered), _) => Answer::Registered,
             (Some(Outcome::Expired), _) => Answer::Expired,
             (Some(Outcome::Forgotten), _) => Answer::Forgotten,
-            // The empty answer of a confirmed leader: see `Core::call_in_session`.
+            // The state machine has skipped the entry.
             (None, _) => Answer::NoSessions,
         };
         Held(answer, None)

@@ -11,14 +11,12 @@
 //! Servers of different clusters refuse each other, and change nothing. The one exception is a server
 //! without entries between a restored cluster and another (`correction.rs`).
 
-use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use afterimage_engine::__private::LaterRule;
 use tokio::sync::Notify;
 
-use crate::addresses::PEERS_MAX;
 use crate::call::Answer;
 use crate::correction::{Correction, Corrections};
 use crate::founding::Tickets;
@@ -48,7 +46,7 @@ pub struct Origin {
     /// One for each of the founders, if a call has made this server a founder.
     pub tickets: Vec<u64>,
     pub cluster_id: Option<u64>,
-    /// The version of its file `identity`. No program that lacks this version opens its directory.
+    /// The version of its file `identity`. A leader of 0.1.5 begins no sessions until it is 2.
     pub format: u8,
 }
 
@@ -97,21 +95,10 @@ impl Origin {
     }
 }
 
-/// What a peer has last shown of its version.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Peer {
-    /// It speaks only version 1 of the wire format.
-    Old,
-    New {
-        format: u8,
-    },
-}
-
 #[derive(Debug)]
 pub struct Cluster {
     node: NodeId,
     own: Mutex<Origin>,
-    peers: Mutex<BTreeMap<NodeId, Peer>>,
     /// The founders that a peer has named, if this server is one of several.
     offered_founders: Mutex<Option<Vec<u64>>>,
     /// That of the file `identity`.
@@ -125,8 +112,6 @@ pub struct Cluster {
     has_founded_again: AtomicBool,
     is_used: AtomicBool,
     has_stored_id: AtomicBool,
-    needs_new_peers: AtomicBool,
-    is_restoring: AtomicBool,
     has_sessions: AtomicBool,
     /// The ID may have to be written to the file `identity`.
     pub store_is_due: Notify,
@@ -138,7 +123,6 @@ impl Cluster {
         Cluster {
             node,
             own: Mutex::default(),
-            peers: Mutex::default(),
             offered_founders: Mutex::default(),
             ticket: Mutex::default(),
             refusal: Mutex::default(),
@@ -147,8 +131,6 @@ impl Cluster {
             has_founded_again: AtomicBool::new(false),
             is_used: AtomicBool::new(false),
             has_stored_id: AtomicBool::new(false),
-            needs_new_peers: AtomicBool::new(false),
-            is_restoring: AtomicBool::new(false),
             has_sessions: AtomicBool::new(false),
             store_is_due: Notify::new(),
             corrections: Corrections::default(),
@@ -282,7 +264,6 @@ impl Cluster {
     pub fn set_corrected(&self, origin: Origin) {
         self.set_stored(origin, None);
         *lock(&self.refusal) = None;
-        lock(&self.peers).clear();
         *lock(&self.offered_founders) = None;
         self.corrections.finish();
     }
@@ -293,9 +274,8 @@ impl Cluster {
         (founders.len() > 1 && founders.contains(&self.node.0)).then(|| founders.clone())
     }
 
-    /// Checks a peer, which has no `origin` if it speaks version 1. The error says why the two must
-    /// not talk.
-    pub fn meet(&self, peer: NodeId, origin: Option<&Origin>) -> Result<(), String> {
+    /// Checks a peer. The error says why the two must not talk.
+    pub fn meet(&self, peer: NodeId, origin: &Origin) -> Result<(), String> {
         let checked = self.check(peer, origin);
         let mut refusal = lock(&self.refusal);
         match &checked {
@@ -305,11 +285,7 @@ impl Cluster {
         checked
     }
 
-    fn check(&self, peer: NodeId, origin: Option<&Origin>) -> Result<(), String> {
-        let Some(origin) = origin else {
-            self.remember(peer, Peer::Old);
-            return self.check_old(peer);
-        };
+    fn check(&self, peer: NodeId, origin: &Origin) -> Result<(), String> {
         if self.is_contested(origin) {
             return Err(format!(
                 "two clusters have one name: node {} has no entries, and has met another cluster \
@@ -348,46 +324,11 @@ impl Cluster {
         if let Some(founders) = self.founders_in(origin) {
             lock(&self.offered_founders).get_or_insert(founders);
         }
-        let format = origin.format;
-        self.remember(peer, Peer::New { format });
         Ok(())
     }
 
     pub fn offered_founders(&self) -> Option<Vec<u64>> {
         lock(&self.offered_founders).clone()
-    }
-
-    /// Fails if a peer of version 1 would misread this server's log.
-    pub fn check_old(&self, peer: NodeId) -> Result<(), String> {
-        // Only a cluster with an ID can have switched, and the snapshot will show whether it has.
-        let may_have_switched = self.is_restoring.load(SeqCst) && self.id().is_some();
-        if may_have_switched || self.needs_new_peers.load(SeqCst) {
-            return Err(format!(
-                "node {peer} speaks only version 1 of the wire format, but the cluster has \
-                 switched to version 2: upgrade that server"
-            ));
-        }
-        Ok(())
-    }
-
-    fn remember(&self, id: NodeId, peer: Peer) {
-        let mut peers = lock(&self.peers);
-        match (peers.get(&id), peer) {
-            // A format never falls: the older news has come over the slower of two connections.
-            (Some(Peer::New { format: known }), Peer::New { format }) if *known > format => return,
-            (None, _) if peers.len() >= PEERS_MAX => drop(peers.pop_first()),
-            _ => {}
-        }
-        peers.insert(id, peer);
-    }
-
-    /// `None` if it was not met since this server started.
-    pub fn peer(&self, id: NodeId) -> Option<Peer> {
-        if id == self.node {
-            let format = lock(&self.own).format;
-            return Some(Peer::New { format });
-        }
-        lock(&self.peers).get(&id).copied()
     }
 
     /// The mismatch that this server has met while it was unused.
@@ -424,22 +365,12 @@ impl Cluster {
         self.is_used() || self.id().is_none() || !lock(&self.own).tickets.is_empty()
     }
 
-    /// The entry that switches on sessions is in the log, and may be sent on.
-    pub fn set_needs_new_peers(&self) {
-        self.needs_new_peers.store(true, SeqCst);
-    }
-
-    pub fn set_restoring(&self, is_restoring: bool) {
-        self.is_restoring.store(is_restoring, SeqCst);
-    }
-
     /// Whether the entry that switches on sessions is applied.
     pub fn has_sessions(&self) -> bool {
         self.has_sessions.load(SeqCst)
     }
 
     pub fn set_has_sessions(&self) {
-        self.set_needs_new_peers();
         self.set_used();
         self.has_sessions.store(true, SeqCst);
     }

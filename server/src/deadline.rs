@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use crate::rt;
-use crate::wire::{Field, Fields, Version, WireError};
+use crate::wire::{Field, Fields, WireError};
 
 /// It keeps the two parts, because a timeout may be too long to be added to an instant.
 #[derive(Debug, Clone, Copy)]
@@ -18,9 +18,8 @@ impl Deadline {
         self.timeout.saturating_sub(self.began.elapsed())
     }
 
-    /// The fields of a call that is sent now. An older server would ignore them.
-    pub fn to_fields(deadline: Option<Self>, version: Version) -> Fields {
-        let deadline = deadline.filter(|_| version >= Version::V6);
+    /// The fields of a call that is sent now.
+    pub fn to_fields(deadline: Option<Self>) -> Fields {
         let time_left = deadline.map(Deadline::time_left);
         let time_left_ms = time_left.and_then(|time| u32::try_from(time.as_millis()).ok());
         Fields::default().with(Field::TimeLeft, &time_left_ms)

@@ -33,15 +33,15 @@ pub struct Status {
     pub snapshot_index: Index,
     /// Writes wait for space, or for a file descriptor.
     pub is_disk_full: bool,
-    /// A write has been pending for too long. A server of version 0.1.0 never reports this.
+    /// A write has been pending for too long.
     pub is_disk_stalled: bool,
-    /// It knows that it was removed from the cluster. A server of version 0.1.0 never reports this.
+    /// It knows that it was removed from the cluster.
     pub is_removed: bool,
     /// The random number that tells this cluster from others of its name. `None` until this server
-    /// has learned it, and in a cluster that still has a member of version 0.1.0.
+    /// has learned it.
     pub cluster_id: Option<u64>,
     /// The cluster has switched on registered sessions, so that a forgotten command's retry gets
-    /// an error. That happens once every member has them.
+    /// an error. That happens with the first leader's first entries.
     pub has_sessions: bool,
     /// What it and its peers may have lost, and what the cluster waits for.
     pub repair: RepairStatus,

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use crate::cluster::{Chain, Cluster, PATIENCE};
 use crate::refusing::{Reasons, frame, hello};
-use crate::versions::{exchange, read_frame};
+use crate::versions::{WORKING, exchange, read_frame};
 
 const ID: NodeId = NodeId(1);
 /// The first bytes of answers.
@@ -20,14 +20,21 @@ const BUSY: u8 = 2;
 const UNKNOWN: u8 = 4;
 const STATUS: u8 = 6;
 
-/// A client of version 1, for which the kernel buffers little.
+/// The field of a hello.
+const IS_OPERATOR: &[u8] = &[7, 1, 1];
+
 async fn connect(cluster: &Cluster, to: NodeId) -> TcpStream {
+    connect_with(cluster, to, &[]).await
+}
+
+/// A client for which the kernel buffers little.
+async fn connect_with(cluster: &Cluster, to: NodeId, fields: &[u8]) -> TcpStream {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(64 << 10).unwrap();
     let address = cluster.address(to).parse().unwrap();
     let mut stream = socket.connect(address).await.unwrap();
-    let hello = [&b"aftrimge\x01\x04test"[..], &[to.0 as u8, 0]].concat();
-    assert_eq!(exchange(&mut stream, &hello).await, [0]);
+    let hello = [&b"aftrimge\x06\x04test"[..], &[to.0 as u8, 0], fields].concat();
+    assert_eq!(exchange(&mut stream, &hello).await, [2, 6]);
     stream
 }
 
@@ -42,7 +49,7 @@ async fn an_operator_is_served_when_all_slots_are_taken() {
         cluster.start(config).await;
         // More than there is room for guests.
         for _ in 0..80 {
-            crowd.push(connect(&cluster, id).await);
+            crowd.push(connect_with(&cluster, id, IS_OPERATOR).await);
         }
     }
     let mut operator = cluster.client();
@@ -51,13 +58,16 @@ async fn an_operator_is_served_when_all_slots_are_taken() {
         assert_eq!(operator.status(id).await.unwrap().role, Role::Leader);
     }
 
-    let mut old = connect(&cluster, ID).await;
-    assert_eq!(exchange(&mut old, &[2]).await[0], STATUS);
-    assert_eq!(exchange(&mut old, &[6, 1]).await, [DONE, 0], "a transfer");
+    let mut guest = connect_with(&cluster, ID, IS_OPERATOR).await;
+    assert_eq!(exchange(&mut guest, &[2]).await[0], STATUS);
+    assert_eq!(exchange(&mut guest, &[6, 1]).await, [DONE, 0], "a transfer");
     let read = [1, 0];
-    assert_eq!(exchange(&mut old, &read).await, b"\x02\x10too many clients");
+    assert_eq!(
+        exchange(&mut guest, &read).await,
+        b"\x02\x10too many clients"
+    );
     drop(crowd);
-    let gets_a_slot = async { while exchange(&mut old, &read).await[0] != DONE {} };
+    let gets_a_slot = async { while exchange(&mut guest, &read).await[0] != DONE {} };
     timeout(PATIENCE, gets_a_slot).await.unwrap();
 }
 
@@ -117,8 +127,12 @@ async fn leave_unread(
     }
     let mut answers = Vec::new();
     for mut stream in streams {
-        stream.read_u32().await.unwrap();
-        answers.push((stream.read_u8().await.unwrap(), stream));
+        let mut kind = WORKING;
+        while kind == WORKING {
+            stream.read_u32().await.unwrap();
+            kind = stream.read_u8().await.unwrap();
+        }
+        answers.push((kind, stream));
     }
     answers
 }
@@ -203,7 +217,7 @@ async fn warnings_about_bad_connections_are_throttled() {
         other_node[18] = 2 + n / 4;
         let mut stream = TcpStream::connect(cluster.address(ID)).await.unwrap();
         stream.write_all(&other_node).await.unwrap();
-        assert_eq!(read_frame(&mut stream).await[0], 1, "refused");
+        assert_eq!(read_frame(&mut stream).await[0], 3, "refused");
     }
     cluster
         .until(ID, |status| status.metrics.connections_refused == 200)

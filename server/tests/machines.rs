@@ -204,11 +204,11 @@ impl DiskMachine for Stored {
     }
 }
 
-/// Sends these frames of wire version 2 once the server leads, and returns the last answer.
+/// Sends these frames once the server leads, and returns the last answer.
 async fn send(cluster: &Cluster, calls: &[&[u8]]) -> Vec<u8> {
     cluster.client().read("").await.unwrap();
     let mut stream = TcpStream::connect(cluster.address(ID)).await.unwrap();
-    let mut answer = exchange(&mut stream, b"aftrimge\x02\x04test\x01\0").await;
+    let mut answer = exchange(&mut stream, b"aftrimge\x06\x04test\x01\0").await;
     for call in calls {
         answer = exchange(&mut stream, call).await;
     }

@@ -37,12 +37,12 @@ async fn a_query_that_panics_fails_only_its_call() {
 #[tokio::test]
 #[allow(clippy::disallowed_methods, reason = "a test's own files are real")]
 async fn a_command_that_panics_is_named_saved_and_left_out() {
-    // Client 7 registers, and then sends its first command. It pins no cluster, like those of 0.1.1.
+    // Client 7 registers, and then sends its first command. Unlike a `Client`, it pins no cluster.
     let (register, poison) = ([7, 7], b"\x09\x07\x01\x05panic");
     let (mut cluster, id) = (Cluster::started(1).await, IDS[0]);
     let connect = async |cluster: &Cluster| {
         let mut stream = TcpStream::connect(cluster.address(id)).await.unwrap();
-        exchange(&mut stream, b"aftrimge\x02\x04test\x01\0").await;
+        exchange(&mut stream, b"aftrimge\x06\x04test\x01\0").await;
         stream
     };
     cluster.client().propose("a").await.unwrap();

@@ -12,23 +12,24 @@ use crate::cluster::{Cluster, PATIENCE};
 use crate::logs;
 
 const ID: NodeId = NodeId(1);
+/// The field `Format` alone.
+pub const ORIGIN: &[u8] = &[5, 1, 2];
 
 pub fn frame(payload: &[u8]) -> Vec<u8> {
     [&(payload.len() as u32).to_be_bytes(), payload].concat()
 }
 
-/// The handshake of version 1 with node 1 of a client, or of this peer.
+/// The handshake with node 1 of a client, or of this peer, which has no founders.
 pub fn hello(peer: Option<u8>) -> Vec<u8> {
     // Nothing can listen on port 0, so the server's answers to the peer go nowhere.
-    let from = peer.map_or(vec![0], |id| [&[1, id, 11][..], b"127.0.0.1:0"].concat());
-    frame(&[b"aftrimge\x01\x04test\x01", &from[..]].concat())
+    let of_peer = |id| [&[1, id, 11][..], b"127.0.0.1:0", ORIGIN].concat();
+    let from = peer.map_or(vec![0], of_peer);
+    frame(&[b"aftrimge\x06\x04test\x01", &from[..]].concat())
 }
 
-/// That of version 2, which a cluster of new servers requires of a peer. It has no founders.
-pub fn new_hello(peer: u8) -> Vec<u8> {
-    let mut payload = hello(Some(peer)).split_off(4);
-    payload[8] = 2;
-    frame(&[&payload[..], &[5, 1, 2]].concat())
+/// A peer's frame with a message of Raft: its term, its kind and its values.
+pub fn message(bytes: &[u8]) -> Vec<u8> {
+    frame(&[&[1], bytes].concat())
 }
 
 /// The reasons for which the servers on this thread have closed connections.
@@ -76,7 +77,7 @@ async fn bad_input_closes_only_its_connection() {
     client.propose("a").await.unwrap();
 
     let as_client = |bytes: &[u8]| [&hello(None), bytes].concat();
-    let as_peer = |bytes: &[u8]| [&new_hello(9), bytes].concat();
+    let as_peer = |bytes: &[u8]| [&hello(Some(9)), bytes].concat();
     let cases = [
         (
             b"GET / HTTP/1.1\r\n\r\n".to_vec(),
@@ -85,49 +86,55 @@ async fn bad_input_closes_only_its_connection() {
         (frame(b"hello"), "not a handshake"),
         (frame(b"aftrimge\0"), "version 0"),
         (
-            frame(b"aftrimge\x01\x05other\x01\0"),
+            frame(b"aftrimge\x06\x05other\x01\0"),
             "cluster `test`, not `other`",
         ),
-        (frame(b"aftrimge\x01\x04test\x02\0"), "node 1, not node 2"),
+        (frame(b"aftrimge\x06\x04test\x02\0"), "node 1, not node 2"),
         (
-            frame(b"aftrimge\x01\x04test\x01\x01\x09\x01x"),
+            frame(b"aftrimge\x06\x04test\x01\x01\x09\x01x"),
             "not `host:port`",
         ),
         (hello(Some(1)), "two servers have the ID 1"),
-        (hello(Some(9)), "node 9 speaks only version 1"),
-        (as_client(&frame(&[7, 7])), "version 1 has no such call"),
+        (frame(b"aftrimge\x05\x04test\x01\0"), "version 5"),
+        (
+            frame(b"aftrimge\x06\x04test\x01\x01\x09\x03h:1"),
+            "has no origin",
+        ),
         (hello(None)[..9].to_vec(), "timed out in the handshake"),
         (as_client(&[0, 0x20, 0, 0]), "above the limit of 1049600"),
         (as_client(&frame(&[99])), "can't be decoded"),
-        (as_client(&frame(&[2, 0])), "bytes follow its end"),
+        (as_client(&frame(&[2, 0])), "it ends too early"),
         (as_peer(&[0xff; 4]), "above the limit of 16777216"),
         // An append that claims 2^62 entries.
         (
-            as_peer(&frame(
+            as_peer(&message(
                 b"\x01\x04\0\0\0\x80\x80\x80\x80\x80\x80\x80\x80\x40",
             )),
             "can't be decoded",
         ),
         // These are decoded, and would break assertions of the node. It leads in term 1.
         (
-            as_peer(&frame(&[1, 7, 0, 0])),
+            as_peer(&message(&[1, 7, 0, 0])),
             "the term has another leader",
         ),
-        (as_peer(&frame(&[1, 5, 99])), "entries that were never sent"),
         (
-            as_peer(&frame(&[9, 4, 0, 0, 0, 1, 5, 1, 1, 0, 0])),
+            as_peer(&message(&[1, 5, 99])),
+            "entries that were never sent",
+        ),
+        (
+            as_peer(&message(&[9, 4, 0, 0, 0, 1, 5, 1, 1, 0, 0])),
             "out of order",
         ),
         (
-            as_peer(&frame(&[9, 4, 0, 0, 0, 1, 1, 9, 1, 0, 0])),
+            as_peer(&message(&[9, 4, 0, 0, 0, 1, 1, 9, 1, 0, 0])),
             "contradict what is committed",
         ),
         (
-            as_peer(&frame(&[9, 4, 2, 1, 0, 1, 3, 9, 2, 0, 0])),
+            as_peer(&message(&[9, 4, 2, 1, 0, 1, 3, 9, 2, 0, 0])),
             "no client and sequence",
         ),
         (
-            as_peer(&frame(&[9, 4, 2, 1, 0, 1, 3, 9, 3, 0, 0])),
+            as_peer(&message(&[9, 4, 2, 1, 0, 1, 3, 9, 3, 0, 0])),
             "a membership is invalid",
         ),
     ];

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use afterimage_server::{__private, Client, Error, NodeId};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
+use tokio::io::{AsyncWriteExt, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::cluster::{Cluster, Port};
@@ -148,9 +148,9 @@ async fn a_client_whose_session_has_expired_between_commands_begins_another() {
     assert_eq!(clients[0].read("").await.unwrap(), b"abcde");
 }
 
-/// Old logs depend on this, and the old client has no other way to begin.
+/// Old logs depend on this.
 #[tokio::test]
-async fn a_client_of_version_1_keeps_its_limit() {
+async fn a_command_without_a_session_keeps_its_limit() {
     let mut cluster = Cluster::stopped(1);
     let mut config = cluster.config(ID);
     __private::limit_sessions(&mut config, 1, 2);
@@ -175,15 +175,15 @@ async fn an_outcome_is_unknown_only_if_the_command_was_sent() {
         Err(Error::Unavailable(_))
     ));
 
-    // A server that takes one call and dies.
+    // A server that registers a session, takes one command and dies.
     let listener = cluster.ports[&ID].listen();
     let take_one = async move {
         let (mut stream, _) = listener.accept().await.unwrap();
-        stream.write_all(&[0, 0, 0, 1, 0]).await.unwrap();
-        for _hello_and_call in 0..2 {
-            let mut frame = vec![0; stream.read_u32().await.unwrap() as usize];
-            stream.read_exact(&mut frame).await.unwrap();
-        }
+        stream.write_all(&frame(&[2, 6])).await.unwrap();
+        read_frame(&mut stream).await;
+        let registered = [7];
+        read_frame(&mut stream).await;
+        exchange(&mut stream, &registered).await;
     };
     let (result, ()) = tokio::join!(client.propose("b"), take_one);
     assert!(matches!(result, Err(Error::Unknown(_))), "{result:?}");

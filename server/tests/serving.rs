@@ -5,7 +5,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
 use crate::cluster::Cluster;
-use crate::refusing::{frame, hello};
+use crate::refusing::{ORIGIN, frame, hello, message};
 
 #[tokio::test]
 async fn commands_survive_the_leader_and_a_restart_of_all() {
@@ -99,7 +99,10 @@ async fn a_follower_that_does_not_read_stalls_nobody() {
         let mut unread = Vec::new();
         loop {
             let (mut stream, _) = slow.accept().await.unwrap();
-            stream.write_all(&frame(&[0])).await.unwrap();
+            stream
+                .write_all(&frame(&[&[2, 6], ORIGIN].concat()))
+                .await
+                .unwrap();
             unread.push(stream);
         }
     });
@@ -119,8 +122,8 @@ async fn a_follower_that_does_not_read_stalls_nobody() {
     // The follower accepts all before that entry. Each rejection then makes the leader send it again.
     let before = cluster.until(leader, |_| true).await;
     let (term, last) = (before.term.0 as u8, before.last_index.0 as u8);
-    let accepted = frame(&[term, 5, last - 1]);
-    let rejected = |prev_index| frame(&[term, 6, prev_index, last - 1, term]);
+    let accepted = message(&[term, 5, last - 1]);
+    let rejected = |prev_index| message(&[term, 6, prev_index, last - 1, term]);
     let answers = [accepted, rejected(last), rejected(last - 1).repeat(1000)].concat();
     let mut stream = TcpStream::connect(cluster.address(leader)).await.unwrap();
     stream

@@ -5,13 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
 use afterimage_server::{ClientConfig, Error, Freshness, NodeId, SharedClient};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, copy};
+use tokio::io::{AsyncReadExt, copy};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
 use crate::cluster::{Cluster, PATIENCE};
-use crate::refusing::frame;
-use crate::versions::read_frame;
 
 /// Leads each connection to the next target, and cuts it after this many bytes of answers. Returns
 /// a client's settings, and the number of connections.
@@ -127,30 +125,4 @@ async fn a_learner_forwards_calls_and_serves_reads() {
     );
     let alone = server.read_local("", Freshness::Linearizable).await;
     assert!(matches!(alone, Err(Error::Unavailable(_))), "{alone:?}");
-}
-
-#[tokio::test]
-async fn an_older_server_gets_a_connection_for_each_call_and_reads_as_leader() {
-    let cluster = Cluster::stopped(1);
-    let listener = cluster.ports[&NodeId(1)].listen();
-    let serve = async {
-        let mut waiting = Vec::new();
-        for _ in 0..2 {
-            let (mut stream, _) = listener.accept().await.unwrap();
-            read_frame(&mut stream).await;
-            stream.write_all(&frame(&[2, 3])).await.unwrap();
-            assert_eq!(read_frame(&mut stream).await, [1, 0], "a plain read");
-            waiting.push(stream);
-        }
-        for stream in &mut waiting {
-            stream.write_all(&frame(b"\0\x01x")).await.unwrap();
-        }
-    };
-    let client = SharedClient::new(cluster.client_config()).unwrap();
-    let (one, other, ()) = tokio::join!(
-        client.read(""),
-        client.read_any("", Freshness::Stale),
-        serve
-    );
-    assert_eq!([one.unwrap(), other.unwrap()], [b"x"; 2]);
 }

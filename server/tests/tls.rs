@@ -17,7 +17,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::{TlsConnector, rustls};
 
 use crate::cluster::{Chain, Cluster};
-use crate::refusing::{Reasons, frame, hello, new_hello};
+use crate::refusing::{Reasons, frame, hello};
 
 const ID: NodeId = NodeId(1);
 
@@ -148,10 +148,10 @@ async fn each_party_must_prove_who_it_is() {
             .await;
     }
     let mut peer = ours.connect(&cluster, Some((&ours, "node-2"))).await;
-    peer.write_all(&new_hello(2)).await.unwrap();
+    peer.write_all(&hello(Some(2))).await.unwrap();
     let mut welcome = [9; 6];
     peer.read_exact(&mut welcome).await.unwrap();
-    assert_eq!(welcome[4..], [2, 2], "accepted");
+    assert_eq!(welcome[4..], [2, 6], "accepted");
 
     // A client checks the server too: who has signed it, and which node it is.
     let untrusted = other
@@ -387,7 +387,7 @@ async fn only_an_operator_operates_also_through_another_member() {
         }
     }
     // The call that begins a backup, and the hello of a member that forwards.
-    let client = b"aftrimge\x04\x04test\x01\0";
+    let client = b"aftrimge\x06\x04test\x01\0";
     for (bytes, expected) in [
         ([frame(client), frame(&[16])].concat(), "`operator.test`"),
         (

@@ -21,7 +21,7 @@ pub struct Admin {
     /// The cluster's name
     #[arg(long, global = true, env = "AFTERIMAGE_CLUSTER", value_name = "NAME")]
     cluster: Option<String>,
-    /// HOST:PORT of members or of a load balancer. Servers of 0.1.0 need ID=HOST:PORT
+    /// HOST:PORT of members or of a load balancer, or ID=HOST:PORT of members
     #[arg(
         long,
         global = true,

@@ -243,7 +243,7 @@ impl Founding {
     fn finish(&mut self, term: Term) -> Result<(), Error> {
         let last = self.store.last_index();
         let mut batch = Batch::from(HardState { term, vote: None });
-        // A server of 0.1.0 compares no IDs. With this entry it is refused from the first start on.
+        // The log must name the new cluster's ID from the first start on.
         if !self.has_sessions {
             let upgrade = self.upgrade(last.next(), SESSIONS_MAX);
             batch

@@ -11,7 +11,7 @@ use crate::addresses::PEERS_MAX;
 use crate::call::{Answer, Call};
 use crate::deadline::Deadline;
 use crate::net::{Dial, Line, Purpose, Target, Working, connect_timed_out, unless_silent};
-use crate::wire::{Version, WireError};
+use crate::wire::WireError;
 use crate::{ClientConfig, Error, NodeId, lock, rt};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(2);
@@ -304,12 +304,7 @@ impl Client {
         was_sent: &mut bool,
         working: Option<&Working>,
     ) -> Result<Answer, WireError> {
-        let at_leader;
         let call = match (call, &mut self.unsettled) {
-            (Some(call), _) if call.is_read() && line.version() < Version::V4 => {
-                at_leader = Call::Read(call.body().to_vec());
-                Ok(&at_leader)
-            }
             (Some(call), _) => Ok(call),
             (
                 None,
@@ -325,7 +320,6 @@ impl Client {
         };
         let answer = match call {
             Ok(call) => {
-                line.check_has(call)?;
                 // A leader has answered for the session. No retry may go to another cluster.
                 if call.is_command() {
                     self.pin.set(&line)?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::call::{Answer, Call, Session};
 use crate::net::Line;
 use crate::rt;
-use crate::wire::{Version, WireError};
+use crate::wire::WireError;
 
 /// A session that was idle for this long is renewed before its next command. Had it expired
 /// unnoticed, one lost answer would leave the outcome of that command unknown for good.
@@ -34,7 +34,7 @@ impl Sessions {
         body: &[u8],
     ) -> Result<Result<Call, Answer>, WireError> {
         let body = body.to_vec();
-        while line.version() >= Version::V2 {
+        loop {
             let (session, call) = match &mut self.registered {
                 Some((session, used)) if used.elapsed() < RENEW_AFTER => {
                     *used = rt::now();

@@ -72,7 +72,6 @@ async fn judge(shared: &Shared) {
 
 /// Whether the peer has voted and agreed beyond the log of `member`, which is in a dispute.
 fn has_agreed_without(peer: &Status, member: &Status) -> bool {
-    // An older version shows no votes, and counts copies.
     let is_later =
         |it: &Comparison| it.index > member.last_index && peer.votes.contains(&it.index.0);
     member.is_disputed
@@ -173,12 +172,8 @@ async fn settle_doubts(shared: &Shared, every: Duration) {
 /// Fails if the state from which this snapshot was saved may be wrong.
 pub async fn vouch_for_snapshot(shared: &Shared, saved: Index, epoch: u64) -> Result<(), Error> {
     let mut verdict = Some(Verdict::Unconfirmed);
-    // The backup has just asked the leader for its commit index, so there is a connection.
-    let leader = lock(&shared.raft_leadership).leader;
-    let line = leader.and_then(|id| shared.lines.get(id));
-    let has_old_leader = line.is_some_and(|line| line.check_has(&Call::Compare).is_err());
     for _ in 0..BACKUP_ATTEMPTS {
-        if verdict.is_none_or(|it| it == Verdict::Unconfirmed) && !has_old_leader {
+        if verdict.is_none_or(|it| it == Verdict::Unconfirmed) {
             verdict = await_verdict(shared, commit_marker(shared).await?, saved).await?;
         }
     }

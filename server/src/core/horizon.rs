@@ -22,7 +22,7 @@ use super::admin::Pending;
 use super::speed::Speed;
 use crate::config::ELECTION_TICKS;
 use crate::net::Headway;
-use crate::{Index, NodeId, lock};
+use crate::{Index, NodeId};
 
 /// However slow the entries are, the leader has one to apply and one to commit meanwhile.
 const ROOM_MIN: u64 = 2;
@@ -132,7 +132,8 @@ impl Core {
         self.horizon.applied.retain(|id, _| voters.contains(id));
         let (mut allowances, mut for_successor) = (Vec::new(), None);
         for id in voters {
-            let Some(headway) = self.headway_of(id, room) else {
+            // `commands.rs` paces this server, and a new process of a peer has told nothing yet.
+            let Some(headway) = self.shared.headways.of_peer(id) else {
                 allowances.push(Allowance::UNLIMITED);
                 continue;
             };
@@ -175,18 +176,6 @@ impl Core {
             forgive_backlog(&mut self.node)?;
         }
         Ok(())
-    }
-
-    /// `None` for this server, which `commands.rs` paces, and for a peer that has told nothing. A peer
-    /// of an older release tells only how far it has applied, and is taken to be as fast as this server.
-    fn headway_of(&self, id: NodeId, own_room: u64) -> Option<Headway> {
-        self.shared.headways.of_peer(id).or_else(|| {
-            let ready = lock(&self.shared.peers_ready).get(&id).copied();
-            Some(Headway {
-                applied: ready.filter(|index| *index > Index(0))?,
-                room: own_room,
-            })
-        })
     }
 
     fn awaits_successor(&self, id: NodeId) -> bool {

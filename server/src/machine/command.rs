@@ -9,8 +9,7 @@
 //!             5 client
 //!             6 client, sequence, the user's bytes
 //! ```
-//! A server of version 1 skips the others. That is harmless for tag 2 alone, so the tags from 3 on
-//! are proposed only once every member has version 2.
+//! Tag 2 without the `c` is only in the logs of older releases.
 
 use afterimage_engine::node::session;
 use afterimage_engine::{Entry, EntryKind};

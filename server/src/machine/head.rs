@@ -4,7 +4,7 @@
 //! version 1   length u32, the addresses (postcard)
 //! version 2   ff ff ff ff, 2, length u32, the addresses, cluster ID and sessions (postcard)
 //! ```
-//! Version 1 is written until the sessions are switched on, because any member may be sent it.
+//! Version 1 is written until the sessions are switched on.
 
 use std::collections::BTreeMap;
 

@@ -193,7 +193,6 @@ impl StateMachine for Machine {
     fn reset(&mut self) {
         self.begin(Doing::Call("reset"));
         self.comparisons.abandon_hashing();
-        self.cluster.set_restoring(true);
         self.added.clear();
         self.upgraded = None;
         self.head = Some(Ok(Vec::new()));
@@ -224,7 +223,6 @@ impl StateMachine for Machine {
         if self.head.take().transpose()?.is_some() {
             return Err("the snapshot does not begin with the members' addresses".to_owned());
         }
-        self.cluster.set_restoring(false);
         self.has_state = true;
         self.user.restored()
     }

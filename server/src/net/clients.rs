@@ -20,7 +20,7 @@ use crate::backup::Outgoing;
 use crate::buffers::Held;
 use crate::call::{Answer, Call};
 use crate::deadline::Deadline;
-use crate::wire::{self, Field, Framed, Version, WireError};
+use crate::wire::{self, Field, Framed, WireError};
 use crate::{Role, lock, rt};
 
 /// A client's connection is closed if it takes longer to send a call, or to take an answer.
@@ -52,7 +52,7 @@ pub async fn serve(
     loop {
         let replaced = async {
             match slot {
-                Slot::Guest { party, .. } => drop(slots.wait_as_guest(party).await),
+                Slot::Guest { .. } => drop(slots.wait_as_guest().await),
                 _ => pending().await,
             }
         };
@@ -71,7 +71,7 @@ pub async fn serve(
             call = exchange => call?,
             () = replaced => return Err(WireError::Refused(TOO_MANY_CLIENTS.to_owned())),
         };
-        let working = working_for(&call, framed.version);
+        let working = working_for(&call);
         let mut held = pin!(answer(
             shared,
             slots,
@@ -102,8 +102,8 @@ pub async fn serve(
     }
 }
 
-fn working_for(call: &Call, version: Version) -> Option<Working> {
-    (call.is_read() && version >= Version::V5).then(Working::default)
+fn working_for(call: &Call) -> Option<Working> {
+    call.is_read().then(Working::default)
 }
 
 pub async fn serve_shared(
@@ -159,7 +159,7 @@ pub async fn serve_shared(
             }
         }
     });
-    let (done, version, reports) = (&done, writer.version, &reports);
+    let (done, reports) = (&done, &reports);
     let serve = calls.try_for_each_concurrent(None, |(received, permits)| {
         let Received {
             call,
@@ -171,7 +171,7 @@ pub async fn serve_shared(
         let (abort, registration) = AbortHandle::new_pair();
         lock(under_way).insert(number, abort);
         async move {
-            let working = working_for(&call, version);
+            let working = working_for(&call);
             let mut held = pin!(Abortable::new(
                 forward::route(shared, access, call, deadline, working.as_ref()),
                 registration
@@ -235,7 +235,7 @@ async fn answer(
     working: Option<&Working>,
 ) -> Result<Held, crate::Error> {
     let mut _guest_call = None;
-    if let Slot::Guest { is_reserved, .. } = *slot {
+    if let Slot::Guest { is_reserved } = *slot {
         if !is_reserved && let Some(freed) = slots.client() {
             *slot = freed;
         } else {
@@ -293,12 +293,6 @@ async fn receive<'a>(
         check_progress(shared, &mut moved, framed.bytes_moved())?;
     }
     let (call, fields) = framed.receive::<Call>().await?;
-    if call.version() > framed.version {
-        return Err(WireError::Garbage(format!(
-            "version {} has no such call",
-            framed.version.0
-        )));
-    }
     Ok(Received {
         call,
         number: fields.get(Field::CallNumber)?,

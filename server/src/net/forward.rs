@@ -151,8 +151,7 @@ async fn ask(
     deadline: Option<Deadline>,
     working: Option<&Working>,
 ) -> Answer {
-    let line = connect(shared, to).await;
-    let mut line = match line.and_then(|line| line.check_has(call).map(|()| line)) {
+    let mut line = match connect(shared, to).await {
         Ok(line) => line,
         Err(why) => {
             return Answer::Elsewhere(format!(

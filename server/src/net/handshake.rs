@@ -10,7 +10,7 @@ use crate::call::Answer;
 use crate::cluster::Origin;
 use crate::config::validate_address;
 use crate::rt::TcpStream;
-use crate::wire::{self, Field, Fields, Framed, Hello, Version, Welcome, WireError};
+use crate::wire::{self, Field, Fields, Framed, Hello, VERSION, Welcome, WireError, too_old};
 use crate::{NodeId, Security};
 
 /// What a client says about itself.
@@ -106,14 +106,20 @@ pub async fn connect_peer(
     let (connected, fields) = connect(&config.security, target, &hello, &fields).await?;
     // Also after a refusal: both sides must learn of a mismatch.
     let other = Origin::from_fields(&fields)?;
-    if connected.is_ok() || other.is_some() {
-        shared.meet(to, other.as_ref(), /* is_leader */ false)?;
+    match &other {
+        Some(other) => shared.meet(to, other, /* is_leader */ false)?,
+        None if connected.is_ok() => return Err(no_origin()),
+        None => {}
     }
     match connected {
         // A mismatch that only the peer can see.
         Err(WireError::Permanent(why)) if other.is_some() => Err(WireError::Incompatible(why)),
         connected => Ok((connected?, own)),
     }
+}
+
+fn no_origin() -> WireError {
+    WireError::Garbage("the handshake of a peer has no origin".to_owned())
 }
 
 /// The connection or the refusal, and the fields of either.
@@ -137,65 +143,66 @@ async fn connect(
     tcp::first_success(greetings).await
 }
 
-/// Connects to the server that `hello` names, in the newest version that it speaks.
+/// Connects to the server that `hello` names.
 async fn greet(
     security: &Security,
     addresses: &[SocketAddr],
     hello: &Hello,
     fields: &Fields,
 ) -> Result<Greeted, WireError> {
-    let mut offered = Version::NEWEST;
     let is_balanced: bool = fields.get(Field::IsBalanced)?;
     let to = (!is_balanced).then_some(NodeId(hello.to));
-    loop {
-        let stream = tcp::connect(addresses).await?;
-        let (stream, proof) = security.connect(stream, &hello.cluster, to).await?;
-        let mut framed = Framed::new(stream);
-        framed.version = offered;
-        framed.push_with(&hello.framed(offered), fields);
-        // A server that has refused the certificate may have hung up already, and has said why.
-        let sent = framed.flush().await;
-        let (welcome, fields) = match framed.read().await {
-            Err(WireError::Oversized(_)) => {
-                return Err(WireError::Permanent(if framed.has_tls_record() {
-                    "it expects TLS, and this side has none".to_owned()
-                } else {
-                    "it is no Afterimage server".to_owned()
-                }));
-            }
-            #[cfg(feature = "tls")]
-            Err(WireError::Io(error)) => return Err(crate::tls::failed_handshake(error)),
-            frame => Welcome::decode(offered, &sent.and(frame)?)?,
-        };
-        framed.version = match welcome {
-            Welcome::AcceptedV1 => Version::V1,
-            Welcome::Accepted(version) => version,
-            // Only a server that speaks nothing else answers a newer hello in version 1.
-            Welcome::RefusedV1(_) if offered > Version::V1 => {
-                offered = Version::V1;
-                continue;
-            }
-            Welcome::RefusedV1(why) | Welcome::Refused(why) => {
-                let why = format!("refused: {}", why.escape_debug());
-                let refusal = if fields.get(Field::IsPermanent)? {
-                    WireError::Permanent(why)
-                } else {
-                    WireError::Refused(why)
-                };
-                return Ok((Err(refusal), fields));
-            }
-        };
-        if is_balanced {
-            let too_old = || WireError::Refused("it is too old to forward calls".to_owned());
-            let id = fields
-                .get::<Option<u64>>(Field::Node)?
-                .ok_or_else(too_old)?;
-            proof
-                .check_is_node(&hello.cluster, NodeId(id))
-                .map_err(WireError::Permanent)?;
+    let stream = tcp::connect(addresses).await?;
+    let (stream, proof) = security.connect(stream, &hello.cluster, to).await?;
+    let mut framed = Framed::new(stream);
+    framed.push_with(&hello.framed(), fields);
+    // A server that has refused the certificate may have hung up already, and has said why.
+    let sent = framed.flush().await;
+    let (welcome, fields) = match framed.read().await {
+        Err(WireError::Oversized(_)) => {
+            return Err(WireError::Permanent(if framed.has_tls_record() {
+                "it expects TLS, and this side has none".to_owned()
+            } else {
+                "it is no Afterimage server".to_owned()
+            }));
         }
-        return Ok((Ok(framed), fields));
+        #[cfg(feature = "tls")]
+        Err(WireError::Io(error)) => return Err(crate::tls::failed_handshake(error)),
+        frame => wire::decode_frame(&sent.and(frame)?)?,
+    };
+    let version = match welcome {
+        Welcome::AcceptedV1 | Welcome::RefusedV1(_) => 1,
+        Welcome::Accepted(version) => version,
+        Welcome::Refused(why) => {
+            let why = format!("refused: {}", why.escape_debug());
+            let refusal = if fields.get(Field::IsPermanent)? {
+                WireError::Permanent(why)
+            } else {
+                WireError::Refused(why)
+            };
+            return Ok((Err(refusal), fields));
+        }
+    };
+    match version {
+        VERSION => {}
+        ..VERSION if hello.from.is_some() => return Err(WireError::Incompatible(too_old(version))),
+        ..VERSION => return Err(WireError::Permanent(too_old(version))),
+        _ => {
+            return Err(WireError::Garbage(format!(
+                "version {version} was not offered"
+            )));
+        }
     }
+    if is_balanced {
+        let unnamed = || WireError::Garbage("its welcome names no server".to_owned());
+        let id = fields
+            .get::<Option<u64>>(Field::Node)?
+            .ok_or_else(unnamed)?;
+        proof
+            .check_is_node(&hello.cluster, NodeId(id))
+            .map_err(WireError::Permanent)?;
+    }
+    Ok((Ok(framed), fields))
 }
 
 /// Reads the other side's `Hello`, and sends it the verdict. `admit` may refuse too.
@@ -215,10 +222,14 @@ pub async fn accept<T>(
         frame => Ok(frame?),
     };
     let (mut own, mut access) = (Fields::default(), Access::default());
+    let mut offered = VERSION;
     let admitted = frame.and_then(|frame| {
-        let (version, rest) = Hello::split_version(&frame)?;
-        framed.version = version;
-        let (hello, fields) = version.decode::<Hello>(rest)?;
+        let rest;
+        (offered, rest) = Hello::split_version(&frame)?;
+        if offered < VERSION {
+            return Err(WireError::Permanent(too_old(offered)));
+        }
+        let (hello, fields) = wire::decode_frame::<Hello>(rest)?;
         let purpose = Purpose::from_fields(&fields)?;
         check_hello(shared, &hello, purpose, &proof).map_err(WireError::Permanent)?;
         // A member has checked the clients whose calls it forwards.
@@ -238,12 +249,11 @@ pub async fn accept<T>(
         let party = match hello.from {
             Some((peer, address)) => {
                 own = shared.cluster.origin().to_fields();
-                let other = Origin::from_fields(&fields)?;
-                shared.meet(NodeId(peer), other.as_ref(), fields.get(Field::IsLeader)?)?;
+                let other = Origin::from_fields(&fields)?.ok_or_else(no_origin)?;
+                shared.meet(NodeId(peer), &other, fields.get(Field::IsLeader)?)?;
                 shared.addresses.set_advertised(NodeId(peer), address);
                 Party::Peer(NodeId(peer))
             }
-            None if version == Version::V1 => Party::Undeclared,
             None if purpose.member.is_some() => Party::Forwarder,
             None if purpose.is_operator && !purpose.is_shared => Party::Operator,
             None => Party::Client,
@@ -264,7 +274,11 @@ pub async fn accept<T>(
             Err(WireError::Permanent(_) | WireError::Incompatible(_))
         ),
     );
-    framed.push_with(&Welcome::new(framed.version, verdict), &own);
+    match verdict {
+        Ok(()) => framed.push_with(&Welcome::Accepted(VERSION), &own),
+        Err(why) if offered == 1 => framed.push(&Welcome::RefusedV1(why)),
+        Err(why) => framed.push_with(&Welcome::Refused(why), &own),
+    }
     let sent = framed.flush().await;
     let admitted = admitted?;
     sent.map(|()| (framed, admitted, access))

@@ -81,14 +81,10 @@ async fn serve_peer(
     let receive = async {
         loop {
             let frame = reader.read().await?;
-            let (message, fields) =
-                reader
-                    .version
-                    .decode_envelope(&frame, peer, shared.config.id)?;
+            let (message, fields) = wire::decode_envelope(&frame, peer, shared.config.id)?;
             drop(frame);
-            shared.check_version(peer, reader.version)?;
             if let Some(origin) = Origin::from_fields(&fields)? {
-                shared.meet(peer, Some(&origin), /* is_leader */ false)?;
+                shared.meet(peer, &origin, /* is_leader */ false)?;
             }
             if tells_readiness(&message) {
                 match fields.get(Field::ReadyUpto)? {
@@ -101,7 +97,6 @@ async fn serve_peer(
             while shared.cluster.must_store_id() {
                 rt::sleep(shared.config.tick()).await;
             }
-            notice_upgrade(shared, message.entries());
             notice_marker(shared, message.entries());
             let sent = shared
                 .inbox
@@ -121,14 +116,6 @@ async fn serve_peer(
         Some(why) = refused.recv() => Err(WireError::Refused(why)),
         ended = show_life => ended,
         ended = receive => ended,
-    }
-}
-
-/// This server may lead, and send the entry on, before it has applied it.
-fn notice_upgrade(shared: &Shared, entries: &[Entry]) {
-    let is_upgrade = |entry| matches!(Command::of_entry(entry), Some(Command::Upgrade { .. }));
-    if !shared.cluster.has_sessions() && entries.iter().any(is_upgrade) {
-        shared.cluster.set_needs_new_peers();
     }
 }
 

@@ -16,7 +16,7 @@ use super::{Dial, Stream, Working};
 use crate::call::{Answer, Call};
 use crate::deadline::Deadline;
 use crate::rt::{self, Task};
-use crate::wire::{self, Field, Fields, Framed, Version, WireError};
+use crate::wire::{self, Field, Fields, Framed, WireError};
 use crate::{NodeId, lock};
 
 /// The most calls of one shared connection that a server works on.
@@ -26,7 +26,7 @@ const WRITE_BYTES: usize = 64 << 10;
 /// What the server has said about its cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum NamedCluster {
-    /// It was not asked, or is too old to say.
+    /// It was not asked.
     #[default]
     Never,
     NotYet,
@@ -67,20 +67,6 @@ impl Line {
         }
     }
 
-    pub fn version(&self) -> Version {
-        match self {
-            Line::Own(framed, _) => framed.version,
-            Line::Shared(shared) => shared.version,
-        }
-    }
-
-    pub fn check_has(&self, call: &Call) -> Result<(), WireError> {
-        if call.version() > self.version() {
-            return Err(WireError::Refused("it is too old for this call".to_owned()));
-        }
-        Ok(())
-    }
-
     /// A command that is sent after the server has hung up would have an unknown outcome.
     pub fn is_usable(&mut self) -> bool {
         match self {
@@ -107,7 +93,6 @@ impl Line {
         deadline: Option<Deadline>,
         working: Option<&Working>,
     ) -> Result<Answer, WireError> {
-        self.check_has(call)?;
         match self {
             Line::Shared(shared) => {
                 shared
@@ -116,7 +101,7 @@ impl Line {
             }
             Line::Own(framed, cluster) => {
                 framed.allow(wire::FRAME_BYTES_MAX);
-                framed.push_with(call, &Deadline::to_fields(deadline, framed.version));
+                framed.push_with(call, &Deadline::to_fields(deadline));
                 framed.flush().await?;
                 loop {
                     match framed.receive::<Answer>().await? {
@@ -142,7 +127,6 @@ struct Queued {
 }
 
 pub struct Multiplexer {
-    version: Version,
     patience: Duration,
     queue: mpsc::Sender<Queued>,
     /// The numbers of the calls whose callers have left. Each has been through `queue`, which bounds them.
@@ -197,7 +181,6 @@ impl Multiplexer {
         lock(&calls).cluster = cluster;
         let hang_up = HangUp(calls.clone());
         Multiplexer {
-            version: framed.version,
             patience,
             queue,
             abandoned,
@@ -263,7 +246,7 @@ async fn carry(
             tokio::select! {
                 biased;
                 Some(number) = abandoned.recv() => {
-                    if writer.version >= Version::V6 && lock(calls).waiting.contains_key(&number) {
+                    if lock(calls).waiting.contains_key(&number) {
                         writer.push(&Call::Withdraw(number));
                     }
                 }
@@ -310,8 +293,7 @@ fn push_call<S>(writer: &mut Framed<S>, queued: Queued, calls: &Mutex<Calls>) {
     if sender.is_closed() {
         return;
     }
-    let fields = Deadline::to_fields(queued.deadline, writer.version)
-        .with(Field::CallNumber, &queued.number);
+    let fields = Deadline::to_fields(queued.deadline).with(Field::CallNumber, &queued.number);
     writer.push_with(&queued.call, &fields);
     let mut calls = lock(calls);
     calls.waiting.insert(queued.number, queued.waiter);
@@ -340,7 +322,6 @@ impl Lines {
         usable(&*lock(&self.by_server).get(&id)?.try_lock().ok()?)
     }
 
-    /// A server that is too old to share a connection gives each caller its own.
     pub async fn connect(&self, mut dial: Dial) -> Result<Line, WireError> {
         dial.purpose.is_shared = true;
         let (place, patience) = (
@@ -353,14 +334,9 @@ impl Lines {
                 return Ok(line);
             }
             *place = None;
-            Ok(match dial.connect().await? {
-                (framed, cluster) if framed.version < Version::V4 => Line::Own(framed, cluster),
-                (framed, cluster) => Line::Shared(
-                    place
-                        .insert(Arc::new(Multiplexer::new(framed, cluster, patience)))
-                        .clone(),
-                ),
-            })
+            let (framed, cluster) = dial.connect().await?;
+            let shared = Arc::new(Multiplexer::new(framed, cluster, patience));
+            Ok(Line::Shared(place.insert(shared).clone()))
         };
         // In a task, because this caller may turn to another server while the others wait for it.
         let (sender, connected) = oneshot::channel();

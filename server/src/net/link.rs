@@ -97,8 +97,7 @@ pub async fn run(
                 info!(node, peer, "connected to a peer");
                 last_failure = None;
                 let began = rt::now();
-                let Err(failure) = send(&shared, to, connection, first, &mut queue, &rack).await
-                else {
+                let Err(failure) = send(&shared, connection, first, &mut queue, &rack).await else {
                     return;
                 };
                 if began.elapsed() > backoff_max {
@@ -150,7 +149,6 @@ async fn dial(shared: &Shared, to: NodeId) -> Result<(Framed<Stream>, Origin), W
 /// Returns `Ok` once the queue is closed and empty.
 async fn send(
     shared: &Shared,
-    to: NodeId,
     (framed, announced): (Framed<Stream>, Origin),
     first: Option<Envelope>,
     queue: &mut mpsc::Receiver<Envelope>,
@@ -172,7 +170,6 @@ async fn send(
     let write = async {
         let mut outlet = Outlet { writer, announced };
         while let Some(message) = next {
-            shared.check_version(to, outlet.writer.version)?;
             outlet.push(shared, message);
             if outlet.writer.unflushed_bytes() >= WRITE_BYTES || queue.is_empty() {
                 outlet.writer.flush().await?;

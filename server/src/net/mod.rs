@@ -54,7 +54,7 @@ use crate::config::STUCK_TICKS;
 use crate::rt::{self, Task, TcpListener};
 use crate::status::Counters;
 use crate::telemetry::Telemetry;
-use crate::wire::{Version, WireError};
+use crate::wire::WireError;
 use crate::workers::{Inbox, Work};
 use crate::{Config, Error, Index, Leadership, NodeId, Status, lock};
 
@@ -92,7 +92,7 @@ pub struct Shared {
     pub applied: Mutex<Index>,
     /// The applied index, or 0 while this server can't work.
     pub ready_upto: AtomicU64,
-    /// The last `ready_upto` of each peer. Older versions send none.
+    /// The last `ready_upto` of each peer.
     pub peers_ready: Mutex<BTreeMap<NodeId, Index>>,
     pub headways: Headways,
     /// The server itself waits on no `watch` channel: that wakes its tasks in an order which
@@ -232,14 +232,8 @@ impl Shared {
     }
 
     /// Checks what a peer says about itself, and stops a founder that must not go on.
-    fn meet(
-        &self,
-        peer: NodeId,
-        origin: Option<&Origin>,
-        is_leader: bool,
-    ) -> Result<(), WireError> {
-        if let Some(correction) = origin.and_then(|other| self.cluster.correction(other, is_leader))
-        {
+    fn meet(&self, peer: NodeId, origin: &Origin, is_leader: bool) -> Result<(), WireError> {
+        if let Some(correction) = self.cluster.correction(origin, is_leader) {
             self.cluster.corrections.begin(correction);
             // No refusal, which would fail the call that adds this server. The peer calls again.
             return Err(WireError::Closed);
@@ -249,14 +243,6 @@ impl Shared {
             self.stop.cancel();
         }
         met.map_err(WireError::Incompatible)
-    }
-
-    /// For each message: the cluster may have switched since the handshake.
-    fn check_version(&self, peer: NodeId, version: Version) -> Result<(), WireError> {
-        match version {
-            Version::V1 => (self.cluster.check_old(peer)).map_err(WireError::Incompatible),
-            _ => Ok(()),
-        }
     }
 }
 

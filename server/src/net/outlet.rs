@@ -15,7 +15,7 @@ use tokio::sync::{Notify, mpsc};
 use super::{Shared, Stream};
 use crate::cluster::Origin;
 use crate::lock;
-use crate::wire::{Field, Framed, Version, WireError};
+use crate::wire::{Field, Framed, WireError};
 
 /// Messages that are queued together are written together, up to about this many bytes.
 pub const WRITE_BYTES: usize = 64 << 10;
@@ -37,8 +37,7 @@ impl Outlet {
     pub fn push(&mut self, shared: &Shared, message: Envelope) {
         let is_wanted = match message.message().map(|message| &message.body) {
             Some(Body::PreVote { .. } | Body::Vote { .. }) => shared.cluster.may_campaign(),
-            Some(_) => true,
-            None => self.writer.version >= Version::V3,
+            _ => true,
         };
         if is_wanted {
             let mut fields = shared.cluster.announce(&mut self.announced);
@@ -54,14 +53,13 @@ impl Outlet {
         }
     }
 
-    /// The core's lock is held meanwhile, so nothing large. The task checks each one of version 1.
+    /// The core's lock is held meanwhile, so nothing large.
     fn takes_directly(&self, message: &Envelope) -> bool {
         let bytes = self.writer.unflushed_bytes() + Entry::bytes_of(message.entries());
         message
             .message()
             .is_some_and(|it| !matches!(it.body, Body::Snapshot { .. }))
             && bytes <= WRITE_BYTES
-            && self.writer.version > Version::V1
     }
 }
 

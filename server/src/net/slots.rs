@@ -11,7 +11,7 @@ use crate::addresses::PEERS_MAX;
 use crate::{NodeId, lock};
 
 const HANDSHAKES_MAX: usize = 256;
-/// The most guests of each kind that wait for their next call, and the most calls of guests.
+/// The most guests that wait for their next call, and the most calls of guests.
 const GUESTS_MAX: usize = 64;
 const SHARED_CALLS_MAX: usize = 4096;
 
@@ -48,8 +48,6 @@ pub enum Party {
     Client,
     /// It has come for the status or a change.
     Operator,
-    /// A client of version 1, which does not say what for.
-    Undeclared,
 }
 
 pub enum Slot {
@@ -60,7 +58,6 @@ pub enum Slot {
     },
     /// All slots are taken, or its descriptor is reserved. It may ask for the status and make changes.
     Guest {
-        party: Party,
         is_reserved: bool,
     },
 }
@@ -72,9 +69,7 @@ pub struct Slots {
     guests_max: usize,
     forwarders: Pool,
     clients: Arc<Semaphore>,
-    /// Apart, so that a crowd of old clients replaces no operator.
-    operators: Pool,
-    undeclared: Pool,
+    guests: Pool,
     guest_calls: Semaphore,
     /// The calls of all shared connections, beyond the first of each.
     pub shared_calls: Semaphore,
@@ -91,8 +86,7 @@ impl Slots {
             handshakes: Pool::default(),
             forwarders: Pool::default(),
             clients: Arc::new(Semaphore::new(clients_max.min(Semaphore::MAX_PERMITS))),
-            operators: Pool::default(),
-            undeclared: Pool::default(),
+            guests: Pool::default(),
             guest_calls: Semaphore::new(guests_max),
             shared_calls: Semaphore::new(SHARED_CALLS_MAX),
             peers: Mutex::default(),
@@ -113,7 +107,7 @@ impl Slots {
         }
         let Party::Peer(peer) = party else {
             let may_be_guest = party != Party::Client && LaterRule::OperatorsNeedNoSlot.is_kept();
-            let guest = may_be_guest.then_some(Slot::Guest { party, is_reserved });
+            let guest = may_be_guest.then_some(Slot::Guest { is_reserved });
             if is_reserved {
                 return guest
                     .ok_or_else(|| format!("{TOO_MANY_CLIENTS} for its limit of open files"));
@@ -136,11 +130,8 @@ impl Slots {
     }
 
     /// Lets a guest wait for its next call.
-    pub fn wait_as_guest(&self, party: Party) -> Replaced {
-        match party {
-            Party::Operator => self.operators.enter(self.guests_max),
-            _ => self.undeclared.enter(self.guests_max),
-        }
+    pub fn wait_as_guest(&self) -> Replaced {
+        self.guests.enter(self.guests_max)
     }
 
     pub fn guest_call(&self) -> Option<SemaphorePermit<'_>> {

@@ -1,11 +1,10 @@
-//! Refuses to add or promote a server that could never follow the log, instead of letting the
+//! Refuses to add a server that could never follow the log, instead of letting the
 //! operator wait for it to catch up.
 
 use std::sync::Arc;
 
 use super::{Shared, Target, handshake};
 use crate::call::{Answer, Call};
-use crate::cluster::Peer;
 use crate::wire::WireError;
 use crate::{Error, NodeId, Role, rt};
 
@@ -26,14 +25,18 @@ async fn probe(shared: Arc<Shared>, id: NodeId, address: String) -> Option<Strin
 
 /// The answer to a call that must not reach the core.
 pub async fn objection(shared: &Shared, call: &Call) -> Result<Option<Answer>, Error> {
-    let (Call::AddLearner(id, _) | Call::Promote(id)) = call else {
+    let Call::AddLearner(id, address) = call else {
         return Ok(None);
     };
     // Boxed, or every call would move its large state.
-    Box::pin(objection_to(shared, call, NodeId(*id))).await
+    Box::pin(objection_to(shared, NodeId(*id), address.clone())).await
 }
 
-async fn objection_to(shared: &Shared, call: &Call, id: NodeId) -> Result<Option<Answer>, Error> {
+async fn objection_to(
+    shared: &Shared,
+    id: NodeId,
+    address: String,
+) -> Result<Option<Answer>, Error> {
     let status = shared.status().await?;
     // By the time that the core gets the call, it may lead, and would take it unchecked.
     if status.role != Role::Leader {
@@ -41,18 +44,11 @@ async fn objection_to(shared: &Shared, call: &Call, id: NodeId) -> Result<Option
     }
     let members = &status.membership;
     // A leader whose own removal is not committed yet would connect to itself.
-    if id == status.id || members.voters.contains(&id) {
+    if id == status.id || members.voters.contains(&id) || members.learners.contains(&id) {
         return Ok(None);
     }
-    let why = match call {
-        Call::AddLearner(_, address) if !members.learners.contains(&id) => {
-            let address = address.clone();
-            shared
-                .on_runtime(move |shared| probe(shared, id, address))
-                .await?
-        }
-        _ if shared.cluster.peer(id) == Some(Peer::Old) => shared.cluster.check_old(id).err(),
-        _ => None,
-    };
+    let why = shared
+        .on_runtime(move |shared| probe(shared, id, address))
+        .await?;
     Ok(why.map(Answer::Refused))
 }

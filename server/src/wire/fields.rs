@@ -1,4 +1,4 @@
-//! The optional fields that may follow the value of any frame, from version 2 on.
+//! The optional fields that may follow the value of any frame.
 //!
 //! Each is a number, a length and that many bytes. A reader skips the numbers that it does not
 //! know, so adding a field needs no new version.

@@ -1,13 +1,12 @@
-//! The two frames of a handshake, in which the sides agree on a version.
+//! The two frames of a handshake.
 //!
 //! A hello names the newest version of its sender, and the welcome the newest that both speak. So
 //! these frames keep their layout up to version 127, and grow only by fields. Higher numbers are
-//! refused: they are left for another layout. A server of version 1 refuses any other hello, and is
-//! then greeted again in its own version.
+//! refused: they are left for another layout.
 
 use serde::{Deserialize, Serialize};
 
-use super::{Fields, Version, WireError};
+use super::{VERSION, WireError};
 
 const MAGIC: [u8; 8] = *b"aftrimge";
 
@@ -21,18 +20,17 @@ pub struct Hello {
 }
 
 impl Hello {
-    pub fn framed(&self, version: Version) -> impl Serialize {
-        (MAGIC, version, self)
+    pub fn framed(&self) -> impl Serialize {
+        (MAGIC, VERSION, self)
     }
 
-    /// The version in which to answer a hello, and the rest of its frame.
-    pub fn split_version(frame: &[u8]) -> Result<(Version, &[u8]), WireError> {
+    /// The version that a hello offers, and the rest of its frame.
+    pub fn split_version(frame: &[u8]) -> Result<(u8, &[u8]), WireError> {
         match frame.strip_prefix(&MAGIC) {
             Some([offered @ (0 | 128..), ..]) => Err(WireError::Refused(format!(
-                "the wire format has version {offered}, but this server speaks 1 to {}",
-                Version::NEWEST.0
+                "the wire format has version {offered}, but this server speaks {VERSION}"
             ))),
-            Some([offered, rest @ ..]) => Ok((Version(*offered).min(Version::NEWEST), rest)),
+            Some([offered, rest @ ..]) => Ok((*offered, rest)),
             _ => Err(WireError::Garbage("it is not a handshake".to_owned())),
         }
     }
@@ -42,29 +40,17 @@ impl Hello {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Welcome {
     AcceptedV1,
+    /// The only refusal that version 1 can read, and its answer to any later hello. It has no fields.
     RefusedV1(String),
-    Accepted(Version),
+    Accepted(u8),
     Refused(String),
 }
 
-impl Welcome {
-    pub fn new(version: Version, verdict: Result<(), String>) -> Self {
-        match (version, verdict) {
-            (Version::V1, Ok(())) => Welcome::AcceptedV1,
-            (Version::V1, Err(why)) => Welcome::RefusedV1(why),
-            (_, Ok(())) => Welcome::Accepted(version),
-            (_, Err(why)) => Welcome::Refused(why),
-        }
-    }
-
-    /// Reads the answer to a hello of version `offered`.
-    pub fn decode(offered: Version, frame: &[u8]) -> Result<(Self, Fields), WireError> {
-        match offered.decode(frame)? {
-            (Welcome::Accepted(chosen), _) if !(Version::V2..=offered).contains(&chosen) => {
-                let why = format!("version {} was not offered", chosen.0);
-                Err(WireError::Garbage(why))
-            }
-            welcome => Ok(welcome),
-        }
-    }
+/// Both sides of a connection log this, so it must read well on either.
+pub fn too_old(version: u8) -> String {
+    format!(
+        "one side speaks version {version} of the wire format, and the other only {VERSION}. Upgrade \
+         the older servers and clients to release 0.1.5 first, one at a time, or stop all servers and \
+         start them on the newer release (docs/upgrading.md#the-server)"
+    )
 }

@@ -6,7 +6,7 @@ use afterimage_engine::repair::Envelope;
 use afterimage_engine::{Entry, EntryKind, Index, Membership, NodeId, SnapshotMeta, Term};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{Field, Fields, Framed, Version, WireError};
+use super::{Field, Fields, Framed, WireError, decode_frame};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerMessage {
@@ -35,40 +35,25 @@ impl From<Message> for PeerMessage {
 }
 
 impl<S> Framed<S> {
-    /// An older peer gets only the messages of Raft.
     pub fn push_envelope(&mut self, envelope: Envelope, fields: Fields) {
-        let fields = match self.version {
-            Version::V1 | Version::V2 => fields,
-            _ => fields
-                .with_bytes(Field::Attachment, &envelope.attachment())
-                .with_bytes(Field::History, &envelope.history()),
-        };
-        match envelope.into_message().map(PeerMessage::from) {
-            message if self.version >= Version::V3 => self.push_with(&message, &fields),
-            Some(message) => self.push_with(&message, &fields),
-            None => {}
-        }
+        let fields = fields
+            .with_bytes(Field::Attachment, &envelope.attachment())
+            .with_bytes(Field::History, &envelope.history());
+        self.push_with(&envelope.into_message().map(PeerMessage::from), &fields);
     }
 }
 
-impl Version {
-    pub fn decode_envelope(
-        self,
-        frame: &[u8],
-        from: NodeId,
-        to: NodeId,
-    ) -> Result<(Envelope, Fields), WireError> {
-        if self < Version::V3 {
-            let (message, fields) = self.decode::<PeerMessage>(frame)?;
-            return Ok((message.between(from, to).into(), fields));
-        }
-        let (message, fields) = self.decode::<Option<PeerMessage>>(frame)?;
-        let message = message.map(|message| message.between(from, to));
-        let envelope = Envelope::from_parts(from, to, message, fields.bytes(Field::Attachment))
-            .and_then(|it| it.with_history(fields.bytes(Field::History)));
-        let garbage = || WireError::Garbage("its attachment is invalid".to_owned());
-        Ok((envelope.ok_or_else(garbage)?, fields))
-    }
+pub fn decode_envelope(
+    frame: &[u8],
+    from: NodeId,
+    to: NodeId,
+) -> Result<(Envelope, Fields), WireError> {
+    let (message, fields) = decode_frame::<Option<PeerMessage>>(frame)?;
+    let message = message.map(|message| message.between(from, to));
+    let envelope = Envelope::from_parts(from, to, message, fields.bytes(Field::Attachment))
+        .and_then(|envelope| envelope.with_history(fields.bytes(Field::History)));
+    let garbage = || WireError::Garbage("its attachment is invalid".to_owned());
+    Ok((envelope.ok_or_else(garbage)?, fields))
 }
 
 #[derive(Serialize, Deserialize)]

@@ -5,7 +5,7 @@
 //! and gets empty frames as a sign of life.
 //!
 //! The format grows in two ways. What an older reader may ignore is a [`Field`]. A new call, answer
-//! or message is a variant at the end of its enum and a new [`Version`], and is sent only on
+//! or message is a variant at the end of its enum and a new [`VERSION`], and is sent only on
 //! connections that have agreed on that version.
 
 mod fields;
@@ -23,7 +23,8 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 pub use self::fields::{Field, Fields};
-pub use self::hello::{Hello, Welcome};
+pub use self::hello::{Hello, Welcome, too_old};
+pub use self::message::decode_envelope;
 
 /// The limits of frames, in bytes: before the handshake is done, from a client, and all others.
 pub const HELLO_BYTES_MAX: usize = 1024;
@@ -69,32 +70,13 @@ impl From<DecodeError> for WireError {
     }
 }
 
-/// A version of the wire format.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Version(pub u8);
+/// The only version of the wire format that this release speaks.
+pub const VERSION: u8 = 6;
 
-impl Version {
-    pub const V1: Version = Version(1);
-    /// Adds the fields, and the calls of registered sessions.
-    pub const V2: Version = Version(2);
-    /// A peer's frame has a message or none, and an attachment for the repair of members.
-    pub const V3: Version = Version(3);
-    /// Adds shared and balanced connections, reads at followers, snapshots and backups.
-    pub const V4: Version = Version(4);
-    /// Adds comparisons of the states, and the word that a query still runs.
-    pub const V5: Version = Version(5);
-    /// Adds the withdrawal of a call on a shared connection.
-    pub const V6: Version = Version(6);
-    pub const NEWEST: Version = Version::V6;
-
-    /// Reads a frame of this version.
-    pub fn decode<'a, T: Deserialize<'a>>(self, frame: &'a [u8]) -> Result<(T, Fields), WireError> {
-        if self == Version::V1 {
-            return Ok((decode(frame)?, Fields::default()));
-        }
-        let (value, rest) = postcard::take_from_bytes(frame)?;
-        Ok((value, Fields::decode(rest)?))
-    }
+/// The value and the fields of a frame.
+pub fn decode_frame<'a, T: Deserialize<'a>>(frame: &'a [u8]) -> Result<(T, Fields), WireError> {
+    let (value, rest) = postcard::take_from_bytes(frame)?;
+    Ok((value, Fields::decode(rest)?))
 }
 
 fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, WireError> {
@@ -107,8 +89,6 @@ fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, WireError> {
 /// Reads and writes frames, or with half of a stream only one of the two.
 pub struct Framed<S> {
     pub stream: S,
-    /// 1 until the handshake has chosen another.
-    pub version: Version,
     frame_bytes_max: usize,
     input: BytesMut,
     output: Vec<u8>,
@@ -122,7 +102,6 @@ impl<S> Framed<S> {
     pub fn new(stream: S) -> Self {
         Framed {
             stream,
-            version: Version::V1,
             frame_bytes_max: HELLO_BYTES_MAX,
             input: BytesMut::new(),
             output: Vec::new(),
@@ -140,15 +119,13 @@ impl<S> Framed<S> {
         self.push_with(value, &Fields::default());
     }
 
-    /// Like [`Framed::push`]. Version 1 has no fields, and leaves them out.
+    /// Like [`Framed::push`], with fields.
     pub fn push_with(&mut self, value: &impl Serialize, fields: &Fields) {
         let start = self.output.len();
         self.output.extend([0; 4]);
         postcard::to_extend(value, &mut self.output)
             .expect("every value of the wire format can be encoded");
-        if self.version > Version::V1 {
-            self.output = fields.encode(std::mem::take(&mut self.output));
-        }
+        self.output = fields.encode(std::mem::take(&mut self.output));
         let len = u32::try_from(self.output.len() - start - 4).unwrap_or(u32::MAX);
         self.output[start..start + 4].copy_from_slice(&len.to_be_bytes());
     }
@@ -177,7 +154,7 @@ impl<S: AsyncRead + Unpin> Framed<S> {
     /// The value and the fields of the next frame. Nothing is lost if this is cancelled.
     pub async fn receive<T: DeserializeOwned>(&mut self) -> Result<(T, Fields), WireError> {
         let frame = self.read().await?;
-        self.version.decode(&frame)
+        decode_frame(&frame)
     }
 
     /// The next frame. Nothing is lost if this is cancelled.
@@ -254,8 +231,7 @@ impl<S: AsyncRead + AsyncWrite> Framed<S> {
         Framed<tokio::io::WriteHalf<S>>,
     ) {
         let (read, write) = tokio::io::split(self.stream);
-        let (mut reader, mut writer) = (Framed::new(read), Framed::new(write));
-        (reader.version, writer.version) = (self.version, self.version);
+        let (mut reader, writer) = (Framed::new(read), Framed::new(write));
         (reader.frame_bytes_max, reader.input) = (self.frame_bytes_max, self.input);
         (reader, writer)
     }

@@ -1,5 +1,5 @@
 //! A [`Status`] on the wire. The public type does not derive serde's traits, so that it can grow:
-//! what version 1 did not have is in the [`Fields`] of the answer.
+//! its later parts are in the [`Fields`] of the answer.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The bytes of each version, written out from the format's description. They must never change.
+//! The bytes of each frame, written out from the format's description. They must never change.
 
 use std::fmt::Debug;
 
@@ -11,6 +11,7 @@ use super::message::PeerMessage;
 use super::*;
 use crate::call::{Answer, Call, Session};
 use crate::cluster::Origin;
+use crate::founding::Tickets;
 use crate::net::{Headway, Headways};
 use crate::{Index, Membership, Metrics, NodeId, Role, Status, Term};
 
@@ -62,23 +63,13 @@ fn handshakes() {
         to: 2,
         from: Some((1, "h:1".to_owned())),
     };
-    let golden = b"\0\0\0\x13aftrimge\x01\x02ab\x02\x01\x01\x03h:1";
-    assert_eq!(frame(&hello.framed(Version::V1)), golden);
+    let golden = b"\0\0\0\x13aftrimge\x06\x02ab\x02\x01\x01\x03h:1";
+    assert_eq!(frame(&hello.framed()), golden);
     let (version, rest) = Hello::split_version(&golden[4..]).unwrap();
-    assert_eq!(
-        (version, decode(rest).unwrap()),
-        (Version::V1, hello.clone())
-    );
-    let golden = b"\0\0\0\x13aftrimge\x02\x02ab\x02\x01\x01\x03h:1";
-    assert_eq!(frame(&hello.framed(Version::V2)), golden);
-    let no = || Err("no".to_owned());
-    check(Welcome::new(Version::V1, Ok(())), &[0]);
-    check(Welcome::new(Version::V1, no()), b"\x01\x02no");
-    check(Welcome::new(Version::V2, Ok(())), &[2, 2]);
-    check(Welcome::new(Version::V2, no()), b"\x03\x02no");
-    for never_offered in [1, 3] {
-        assert!(Welcome::decode(Version::V2, &[2, never_offered]).is_err());
-    }
+    assert_eq!((version, decode(rest).unwrap()), (VERSION, hello));
+    check(Welcome::RefusedV1("no".to_owned()), b"\x01\x02no");
+    check(Welcome::Accepted(VERSION), &[2, 6]);
+    check(Welcome::Refused("no".to_owned()), b"\x03\x02no");
     assert_eq!(frame(&()), [0; 4], "a sign of life");
 }
 
@@ -195,15 +186,12 @@ fn answers() {
         has_sessions: true,
         ..status
     }));
-    let golden_v2 = [&golden[..], &[1, 1, 1, 2, 1, 1, 3, 2, 1, 7, 6, 1, 1]].concat();
-    for (version, golden) in [(Version::V1, &golden), (Version::V2, &golden_v2)] {
-        let mut framed = Framed::new(());
-        framed.version = version;
-        framed.push_with(&answer, &answer.fields());
-        assert_eq!(framed.output[4..], *golden);
-    }
-    let of_a_later_version = [&golden_v2[..], &[99, 2, 7, 7]].concat();
-    let (read, fields) = Version::V2.decode::<Answer>(&of_a_later_version).unwrap();
+    let with_fields = [&golden[..], &[1, 1, 1, 2, 1, 1, 3, 2, 1, 7, 6, 1, 1]].concat();
+    let mut framed = Framed::new(());
+    framed.push_with(&answer, &answer.fields());
+    assert_eq!(framed.output[4..], with_fields);
+    let of_a_later_version = [&with_fields[..], &[99, 2, 7, 7]].concat();
+    let (read, fields) = decode_frame::<Answer>(&of_a_later_version).unwrap();
     assert_eq!(read.clone().complete(&fields).unwrap(), answer);
 
     let members = b"\x0f\x0e\x01\x02\x01\x03h:1\x07\x01\x01\x05\0\x01\0\x10\x03\x01\x09\0";
@@ -230,7 +218,7 @@ fn answers() {
 }
 
 #[test]
-fn sessions_and_origins_of_version_2() {
+fn sessions_and_origins() {
     let (client, sequence, body) = (7, 8, vec![42]);
     let session = Session { client, sequence };
     check(Call::Register(7), &[7, 7]);
@@ -271,35 +259,30 @@ fn numbers(numbers: &[u64]) -> Vec<u8> {
 }
 
 #[test]
-fn envelopes_of_version_3() {
+fn envelopes() {
     // The two incarnations; the promised term, index and commit; the recall; no need of clearance.
     let stamp = [7, 8, 3, 9, 5, 0, 0];
     let timeout_now = [&[1, 3, 11, 8, 56][..], &numbers(&stamp)].concat();
     let fetch = [&[0, 8, 80][..], &numbers(&stamp), &numbers(&[3, 2, 6])].concat();
-    for (golden, text, to_older) in [
-        (timeout_now, "timeout-now", &[0, 0, 0, 2, 3, 11][..]),
-        (fetch, "fetch entry 6 of term 2", &[]),
+    for (golden, text) in [
+        (timeout_now, "timeout-now"),
+        (fetch, "fetch entry 6 of term 2"),
     ] {
-        let decode = |frame| Version::V3.decode_envelope(frame, NodeId(1), NodeId(2));
+        let decode = |frame| decode_envelope(frame, NodeId(1), NodeId(2));
         let (envelope, _) = decode(&golden).unwrap();
         assert_eq!(
             (&*envelope.to_string(), envelope.incarnations()),
             (text, Some((7, 8)))
         );
         assert!(decode(&golden[..golden.len() - 1]).is_err());
-        let sent = |version| {
-            let mut framed = Framed::new(());
-            framed.version = version;
-            framed.push_envelope(envelope.clone(), Fields::default());
-            framed.output
-        };
-        assert_eq!(sent(Version::V3)[4..], golden);
-        assert_eq!(sent(Version::V2), to_older);
+        let mut framed = Framed::new(());
+        framed.push_envelope(envelope, Fields::default());
+        assert_eq!(framed.output[4..], golden);
     }
 }
 
 #[test]
-fn notes_of_version_3() {
+fn notes() {
     let stamp = [7, 8, 3, 9, 5, 1, 1];
     // An incarnation is a lineage, a number and a nonce. A remembered one has its promise after it.
     let hello = [0, 6, 2, 7, 1, 5, 4, 8, 3, 9, 5, 0, 1];
@@ -352,7 +335,7 @@ fn the_history_of_a_message() {
         with(&[&golden[..], b"later"].concat()).unwrap().history(),
         golden
     );
-    // The sender's other members follow what release 0.1.3 reads.
+    // The sender's other members follow the terms.
     let with_members = [golden.clone(), numbers(&[2, 3, 4])].concat();
     assert_eq!(with(&with_members).unwrap().history(), with_members);
     assert!((1..golden.len()).all(|len| with(&golden[..len]).is_none()));
@@ -360,7 +343,7 @@ fn the_history_of_a_message() {
 }
 
 #[test]
-fn calls_and_answers_of_version_4() {
+fn reads_at_followers_snapshots_and_backups() {
     check(Call::ReadIndex, &[10]);
     check(Call::CatchUp, &[11]);
     check(Call::ReadHere(vec![42]), &[12, 1, 42]);
@@ -376,14 +359,18 @@ fn calls_and_answers_of_version_4() {
 }
 
 #[test]
-fn calls_and_answers_of_version_5() {
+fn comparisons_and_slow_queries() {
     check(Call::Compare, &[18]);
     check(Answer::Working, &[14]);
 }
 
 #[test]
-fn calls_of_version_6() {
+fn withdrawals_and_foundings() {
     check(Call::Withdraw(7), &[19, 7]);
+    check(
+        Call::Found(Tickets([(1, 7), (2, 8)].into())),
+        &[20, 2, 1, 7, 2, 8],
+    );
 }
 
 #[test]
@@ -402,7 +389,7 @@ fn the_headway_of_a_peer() {
         told.hear_need(&fields).unwrap();
         assert_eq!(told.take_is_needed(), follower == 3);
     }
-    // The peer has gone back to an older release.
+    // The peer has restarted, and has not measured its room yet.
     told.hear(NodeId(2), &Fields::default()).unwrap();
     assert_eq!(told.of_peer(NodeId(2)), None);
 }

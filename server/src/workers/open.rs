@@ -94,7 +94,6 @@ pub async fn open(parts: Parts) -> Result<Running, Error> {
             starting.end();
             None
         };
-        shared.cluster.set_restoring(starting.is_some());
         if shared.cluster.is_used() {
             // A peer may ask before the first tick.
             shared.cluster.set_members(node.membership());
@@ -222,7 +221,7 @@ fn open_node(
 }
 
 /// Reads the addresses in the entries after the snapshot. The votes of their members may be
-/// needed before anything more can be applied. It also notices an upgrade, which no old peer may get.
+/// needed before anything more can be applied.
 fn scan_log(shared: &Shared, node: &Node<Machine>) -> Result<Vec<(NodeId, String)>, Error> {
     let mut addresses = Vec::new();
     let mut next = node.store().status().snapshot_index.next();
@@ -232,7 +231,6 @@ fn scan_log(shared: &Shared, node: &Node<Machine>) -> Result<Vec<(NodeId, String
             match Command::of_entry(&entry) {
                 Some(Command::Address(id, address)) => addresses.push((id, address.to_owned())),
                 Some(Command::Compare(_)) => shared.comparisons.skip_marker(entry.index),
-                Some(Command::Upgrade { .. }) => shared.cluster.set_needs_new_peers(),
                 _ => {}
             }
         }

@@ -1,10 +1,9 @@
-//! Frames of wire version 1 on a plain socket, without any of the server's code.
-
-use std::time::Duration;
+//! Frames on a plain socket, without any of the server's code.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::time::timeout;
+use tokio::net::TcpStream;
+
+use crate::versions::WORKING;
 
 const MAGIC: &[u8] = b"aftrimge";
 
@@ -20,27 +19,10 @@ impl Socket {
     /// Connects as a client of server `id`.
     pub async fn client(address: &str, id: u8) -> Self {
         let mut socket = Socket::connect(address).await;
-        let hello = [MAGIC, &[1], &sized(b"golden"), &[id, 0]].concat();
+        let hello = [MAGIC, &[6], &sized(b"golden"), &[id, 0]].concat();
         socket.send(&hello).await;
-        assert_eq!(socket.receive().await, Some(vec![0]));
+        assert_eq!(socket.receive().await, Some(vec![2, 6]));
         socket
-    }
-
-    /// The next connection of version 1, and its first frame. Any other version is refused as the
-    /// released server refuses it.
-    pub async fn accept(listener: &TcpListener) -> (Self, Vec<u8>) {
-        loop {
-            let mut socket = Socket(listener.accept().await.unwrap().0);
-            let hello = socket.receive().await.expect("a handshake");
-            let version = hello.strip_prefix(MAGIC).expect("a handshake")[0];
-            if version == 1 {
-                return (socket, hello);
-            }
-            let why = format!("the wire format has version {version}, but this server speaks 1");
-            socket
-                .send(&[vec![1], sized(why.as_bytes())].concat())
-                .await;
-        }
     }
 
     pub async fn send(&mut self, frame: &[u8]) {
@@ -48,18 +30,15 @@ impl Socket {
         self.0.write_all(&[&len, frame].concat()).await.unwrap();
     }
 
-    /// Sends signs of life, as a peer does on a server's link, until there is something to receive.
-    pub async fn keep_alive(&mut self, period: Duration) {
-        while timeout(period, self.0.peek(&mut [0])).await.is_err() {
-            self.send(&[]).await;
-        }
-    }
-
     /// `None` once the server has closed the connection.
     pub async fn receive(&mut self) -> Option<Vec<u8>> {
-        let mut frame = vec![0; self.0.read_u32().await.ok()? as usize];
-        self.0.read_exact(&mut frame).await.unwrap();
-        Some(frame)
+        loop {
+            let mut frame = vec![0; self.0.read_u32().await.ok()? as usize];
+            self.0.read_exact(&mut frame).await.unwrap();
+            if frame != [WORKING] {
+                return Some(frame);
+            }
+        }
     }
 }
 

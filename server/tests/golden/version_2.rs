@@ -23,8 +23,8 @@ async fn start(cluster: &mut Cluster, snapshot_every: u64) -> TcpStream {
     cluster.client().read("").await.unwrap();
     cluster.until(ID, |status| status.has_sessions).await;
     let mut stream = TcpStream::connect(cluster.address(ID)).await.unwrap();
-    let welcome = exchange(&mut stream, b"aftrimge\x02\x04test\x01\0").await;
-    assert_eq!(welcome, [2, 2]);
+    let welcome = exchange(&mut stream, b"aftrimge\x06\x04test\x01\0").await;
+    assert_eq!(welcome, [2, 6]);
     stream
 }
 

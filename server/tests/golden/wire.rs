@@ -1,13 +1,12 @@
-//! Plays the conversations `*.txt` with a running server 1, as its clients and as its peer 2.
+//! Plays the conversations `*.txt` with a running server 1, as its clients. Its peer 2 never answers.
 //!
 //! `NAME > BYTES` sends a frame on the connection NAME, and `NAME < BYTES` is the frame that the
-//! released server sent next. `link` is the connection that the server opens to its peer; any other
+//! released server sent next. A connection
 //! is opened at its first line. `NAME closed` is the end of one. Bytes are written as:
 //!
 //! ```text
 //! 2a      one byte
 //! "text"  a string, after its length
-//! PEER    the peer's address, as a string
 //! ?       any number: a time or a counter
 //! TEXT    any string: a sentence for people
 //! ...     any further bytes: counters that were added
@@ -20,17 +19,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use afterimage_server::Server;
-use tokio::net::TcpListener;
 
 use super::socket::{Socket, sized};
-use super::{config, copy, golden, nowhere, patiently};
+use super::{config, golden, nowhere, patiently};
 use crate::cluster::{Chain, Port, found_if_missing, until};
 
 /// No timer fires, so the server sends only what the conversation causes.
 const NEVER: Duration = Duration::from_hours(1);
-
-/// A client's request for the status.
-const STATUS: [u8; 1] = [0x02];
 
 enum Part {
     Bytes(Vec<u8>),
@@ -39,9 +34,8 @@ enum Part {
     AnyRest,
 }
 
-fn parse(text: &str, peer: &str) -> Vec<Part> {
+fn parse(text: &str) -> Vec<Part> {
     let word = |word| match word {
-        "PEER" => Part::Bytes(sized(peer.as_bytes())),
         "?" => Part::AnyNumber,
         "TEXT" => Part::AnyText,
         "..." => Part::AnyRest,
@@ -83,26 +77,7 @@ fn bytes(parts: Vec<Part>) -> Vec<u8> {
     exact.collect()
 }
 
-async fn play(name: &str, parent: &Path, election_timeout: Duration) {
-    let (own, peer) = (Port::new(), Port::new());
-    let listener = peer.listen();
-    let mut config = config(parent, 1, &[nowhere(1), peer.address()]);
-    config.election_timeout = election_timeout;
-    found_if_missing(&config).await;
-    let server = Server::start_on(own.listen(), config, Chain::default()).await;
-    let server = server.unwrap();
-
-    converse(name, &server, &peer, &listener, election_timeout).await;
-    server.shutdown().await.unwrap();
-}
-
-async fn converse(
-    name: &str,
-    server: &Server,
-    peer: &Port,
-    listener: &TcpListener,
-    election_timeout: Duration,
-) {
+async fn converse(name: &str, server: &Server) {
     let conversation = std::fs::read_to_string(golden(name)).unwrap();
     let mut sockets = BTreeMap::new();
     let mut frames_received = 0;
@@ -111,34 +86,16 @@ async fn converse(
         let (Some(who), Some(verb)) = (words.next(), words.next()) else {
             continue;
         };
-        let parts = parse(words.next().unwrap_or_default(), &peer.address());
+        let parts = parse(words.next().unwrap_or_default());
         let place = format!("{name}:{number}: {line}");
-        let mut hello = None;
-        if who == "link" && !sockets.contains_key(who) {
-            let (socket, frame) = patiently(&place, Socket::accept(listener)).await;
-            sockets.insert(who, socket);
-            hello = Some(frame);
-        } else if !sockets.contains_key(who) {
+        if !sockets.contains_key(who) {
             sockets.insert(who, Socket::connect(&server.local_addr().to_string()).await);
         }
         let socket = sockets.get_mut(who).unwrap();
         match verb {
-            ">" => {
-                let frame = bytes(parts);
-                if frame == STATUS {
-                    // A change of the members is answered when it is committed, and applied later.
-                    until(server, |it| it.applied_index == it.commit_index).await;
-                }
-                socket.send(&frame).await;
-            }
+            ">" => socket.send(&bytes(parts)).await,
             "<" => {
-                if who == "link" && hello.is_none() {
-                    patiently(&place, socket.keep_alive(election_timeout / 2)).await;
-                }
-                let frame = match hello {
-                    None => patiently(&place, socket.receive()).await.expect(&place),
-                    Some(hello) => hello,
-                };
+                let frame = patiently(&place, socket.receive()).await.expect(&place);
                 let hex: String = frame.iter().map(|byte| format!(" {byte:02x}")).collect();
                 println!("{who} <{hex}");
                 assert!(matches(&parts, &frame), "{place}\nbut the server sent{hex}");
@@ -151,45 +108,28 @@ async fn converse(
     assert!(frames_received > 0, "{name} expects nothing");
 }
 
-#[tokio::test]
-async fn a_follower_speaks_version_1() {
-    play(
-        "v1/follower.txt",
-        tempfile::tempdir().unwrap().path(),
-        NEVER,
-    )
-    .await;
-}
-
-#[tokio::test]
-async fn a_leader_speaks_version_1() {
-    let parent = tempfile::tempdir().unwrap();
-    copy(&golden("v1/node-1"), &parent.path().join("node-1"));
-    play("v1/leader.txt", parent.path(), NEVER).await;
-}
-
-#[tokio::test]
-async fn a_server_that_hears_nothing_speaks_version_1() {
-    let parent = tempfile::tempdir().unwrap();
-    play("v1/silence.txt", parent.path(), Duration::from_secs(3)).await;
-}
-
-#[tokio::test]
-async fn a_server_speaks_versions_2_to_5_with_its_clients() {
-    let (parent, own, peer) = (tempfile::tempdir().unwrap(), Port::new(), Port::new());
-    let mut config = config(parent.path(), 1, &[nowhere(1)]);
-    let timeout = Duration::from_millis(150);
-    config.election_timeout = timeout;
+async fn start(parent: &Path, addresses: &[String], election_timeout: Duration) -> Server {
+    let mut config = config(parent, 1, addresses);
+    config.election_timeout = election_timeout;
     found_if_missing(&config).await;
-    let server = Server::start_on(own.listen(), config, Chain::default()).await;
-    let server = server.unwrap();
+    let server = Server::start_on(Port::new().listen(), config, Chain::default()).await;
+    server.unwrap()
+}
+
+#[tokio::test]
+async fn a_leader_answers_each_call() {
+    let parent = tempfile::tempdir().unwrap();
+    let server = start(parent.path(), &[nowhere(1)], Duration::from_millis(150)).await;
     until(&server, |status| status.has_sessions).await;
-    converse("v3/clients.txt", &server, &peer, &peer.listen(), timeout).await;
-    converse("v5/clients.txt", &server, &peer, &peer.listen(), timeout).await;
+    converse("v6/calls.txt", &server).await;
     server.shutdown().await.unwrap();
 }
 
 #[tokio::test]
-async fn a_server_speaks_version_6_with_its_clients() {
-    play("v6/clients.txt", tempfile::tempdir().unwrap().path(), NEVER).await;
+async fn a_server_without_a_leader_takes_withdrawals_and_deadlines() {
+    let (parent, peer) = (tempfile::tempdir().unwrap(), Port::new());
+    let _silent = peer.listen();
+    let server = start(parent.path(), &[nowhere(1), peer.address()], NEVER).await;
+    converse("v6/clients.txt", &server).await;
+    server.shutdown().await.unwrap();
 }

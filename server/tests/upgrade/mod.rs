@@ -1,4 +1,4 @@
-//! A cluster of each released server is upgraded node by node, under load from released and new
+//! A cluster of the last release is upgraded node by node, under load from released and new
 //! clients. The released code runs in processes (`build-released`), and today's in this one.
 #![allow(clippy::disallowed_methods, reason = "these tests change real files")]
 
@@ -10,7 +10,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use afterimage_prerequisites::{program, require};
-use afterimage_server::{Client, Error, NodeId, Server, Status};
+use afterimage_server::{Client, NodeId, Server, Status};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::sync::watch;
@@ -22,16 +22,9 @@ use crate::cluster::{PATIENCE, Port};
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const SPARE: NodeId = NodeId(4);
 const SECOND_SPARE: NodeId = NodeId(5);
-const FIRST: &str = "0.1.0";
-const SECOND: &str = "0.1.1";
-const THIRD: &str = "0.1.2";
-const FOURTH: &str = "0.1.3";
-const FIFTH: &str = "0.1.4";
-const SIXTH: &str = "0.1.5";
 
-fn released_program(version: &str) -> Result<PathBuf, &'static str> {
-    let name = format!("../target/released/program-{version}");
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(name);
+fn released_program() -> Result<PathBuf, &'static str> {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/released/program-0.1.5");
     (path.exists().then_some(path)).ok_or("run server/tests/upgrade/build-released")
 }
 
@@ -44,8 +37,8 @@ async fn patiently<T>(what: &str, future: impl Future<Output = T>) -> T {
 struct Released(Child, Lines<BufReader<ChildStdout>>);
 
 impl Released {
-    fn spawn(version: &str, site: &Site, args: &[&str]) -> Self {
-        let mut command = crate::processes::command(released_program(version).unwrap());
+    fn spawn(site: &Site, args: &[&str]) -> Self {
+        let mut command = crate::processes::command(released_program().unwrap());
         command.arg(&site.dir).arg(site.addresses.join(","));
         command.args(args);
         let spawned = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
@@ -95,8 +88,6 @@ async fn write(mut old: Option<Released>, mut new: Client, history: watch::Sende
 }
 
 struct Mixed {
-    /// That of the old servers.
-    version: &'static str,
     site: Site,
     _ports: [Port; 5],
     old: BTreeMap<NodeId, Released>,
@@ -109,10 +100,9 @@ struct Mixed {
 
 impl Mixed {
     /// Three old servers, an old writer and a new one.
-    async fn start(version: &'static str, dir: &Path) -> Self {
+    async fn start(dir: &Path) -> Self {
         let ports = [(); 5].map(|()| Port::new());
         let mut cluster = Mixed {
-            version,
             site: Site {
                 dir: dir.to_owned(),
                 addresses: ports.iter().map(Port::address).collect(),
@@ -135,11 +125,11 @@ impl Mixed {
     }
 
     fn old_client(&self) -> Released {
-        Released::spawn(self.version, &self.site, &["client"])
+        Released::spawn(&self.site, &["client"])
     }
 
     async fn start_old(&mut self, id: NodeId) -> String {
-        let mut node = Released::spawn(self.version, &self.site, &["node", &id.to_string()]);
+        let mut node = Released::spawn(&self.site, &["node", &id.to_string()]);
         let line = node.line().await;
         self.old.insert(id, node);
         line
@@ -207,11 +197,6 @@ impl Mixed {
         self.lead(leader).await;
         self.stop(id).await;
         self.progress(50).await;
-        for server in self.new.values() {
-            let status = server.status().await.unwrap();
-            let has_switched = status.has_sessions || status.cluster_id.is_some();
-            assert_eq!(has_switched, self.version != FIRST);
-        }
         self.start_as(id, as_new).await;
         (self.until(id, |status| status.metrics.snapshots_installed > 0)).await;
         self.lead(id).await;
@@ -252,40 +237,6 @@ impl Mixed {
         }
     }
 
-    async fn check_old_servers_stay_out(&mut self) {
-        assert_eq!(self.start_old(SPARE).await, "started");
-        let mut client = self.site.client();
-        let mut result = client.add_learner(SPARE, &self.site.addresses[3]).await;
-        // If the handshake was too slow to tell, it is the promotion that is refused.
-        if result.is_ok() {
-            result = client.promote(SPARE).await;
-        }
-        let is_refused = matches!(&result, Err(Error::Refused(why)) if why.contains("version 1"));
-        assert!(is_refused, "{result:?}");
-        self.stop(SPARE).await;
-
-        // One that is added before it runs gets no entry.
-        client
-            .add_learner(SPARE, &self.site.addresses[3])
-            .await
-            .unwrap();
-        assert_eq!(self.start_old(SPARE).await, "started");
-        let promoted = client.promote(SPARE).await;
-        assert!(matches!(promoted, Err(Error::Refused(_))), "{promoted:?}");
-        self.progress(5).await;
-        let mut config = self.site.config(SPARE);
-        self.stop(SPARE).await;
-        config.listen = Some("127.0.0.1:0".to_owned());
-        let spare = Server::start(config, Journal::default()).await.unwrap();
-        assert_eq!(spare.status().await.unwrap().last_index.0, 0);
-
-        self.stop(NODES[0]).await;
-        let refusal = self.start_old(NODES[0]).await;
-        assert!(refusal.contains("newer version"), "{refusal}");
-        self.old.clear();
-        self.start_new(NODES[0]).await;
-    }
-
     /// Ends the load. Each member must have each acknowledged write once.
     async fn finish(mut self) {
         let mut operator = self.old_client();
@@ -316,32 +267,7 @@ impl Mixed {
 }
 
 async fn upgrade(dir: &Path) {
-    let mut cluster = Mixed::start(FIRST, dir).await;
-    let [one, two, three] = NODES;
-    cluster.restart(one, two, true).await;
-    cluster.restart(two, one, true).await;
-    // Until the last is upgraded, a server can go back.
-    cluster.restart(one, two, false).await;
-    cluster.restart(one, three, true).await;
-    cluster.restart(three, one, true).await;
-    let mut ids = Vec::new();
-    for id in NODES {
-        ids.push(
-            cluster
-                .until(id, |status| status.has_sessions)
-                .await
-                .cluster_id,
-        );
-    }
-    assert!(ids[0].is_some() && ids.iter().all(|id| *id == ids[0]));
-    cluster.progress(30).await;
-    cluster.check_old_servers_stay_out().await;
-    cluster.finish().await;
-}
-
-async fn upgrade_with_wipes(version: &'static str) {
-    let dir = tempfile::tempdir().unwrap();
-    let mut cluster = Mixed::start(version, dir.path()).await;
+    let mut cluster = Mixed::start(dir).await;
     let [one, two, three] = NODES;
     for id in NODES {
         cluster.until(id, |status| status.has_sessions).await;
@@ -360,49 +286,21 @@ async fn upgrade_with_wipes(version: &'static str) {
 }
 
 #[tokio::test]
-async fn a_cluster_of_0_1_1_is_upgraded_and_repairs_wiped_members_meanwhile() {
-    require!(released_program(SECOND));
-    upgrade_with_wipes(SECOND).await;
-}
-
-#[tokio::test]
-async fn a_cluster_of_0_1_2_is_upgraded_and_repairs_wiped_members_meanwhile() {
-    require!(released_program(THIRD));
-    upgrade_with_wipes(THIRD).await;
-}
-
-#[tokio::test]
-async fn a_cluster_of_0_1_3_is_upgraded_and_repairs_wiped_members_meanwhile() {
-    require!(released_program(FOURTH));
-    upgrade_with_wipes(FOURTH).await;
-}
-
-#[tokio::test]
-async fn a_cluster_of_0_1_4_is_upgraded_and_repairs_wiped_members_meanwhile() {
-    require!(released_program(FIFTH));
-    upgrade_with_wipes(FIFTH).await;
-}
-
-#[tokio::test]
-async fn a_cluster_of_0_1_5_is_upgraded_and_repairs_wiped_members_meanwhile() {
-    require!(released_program(SIXTH));
-    upgrade_with_wipes(SIXTH).await;
-}
-
-#[tokio::test]
 async fn a_released_cluster_is_upgraded_under_load() {
-    require!(released_program(FIRST));
+    require!(released_program());
     upgrade(tempfile::tempdir().unwrap().path()).await;
 }
 
 #[tokio::test]
 async fn a_released_cluster_with_tls_is_upgraded_under_load() {
-    require!(released_program(FIRST));
+    require!(released_program());
     require!(program("openssl"));
     let dir = tempfile::tempdir().unwrap();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("certificates.sh");
     let mut command = Command::new(script);
-    command.args(["test", "1", "2", "3", "4"]).current_dir(&dir);
+    command
+        .args(["test", "1", "2", "3", "4", "5"])
+        .current_dir(&dir);
     let output = command.output().await.unwrap();
     assert!(output.status.success(), "{output:?}");
     upgrade(dir.path()).await;

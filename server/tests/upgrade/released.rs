@@ -16,7 +16,7 @@ async fn main() {
     };
     let parse = |id: &str| NodeId(id.parse().unwrap());
     if args[2] == "node" {
-        // The released servers found their cluster from the configuration.
+        // The released server founds its cluster from the configuration.
         let mut config = site.config(parse(&args[3]));
         config.joins = config.id.0 as usize > FOUNDERS;
         match Server::start(config, Journal::default()).await {
