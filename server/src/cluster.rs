@@ -1,7 +1,7 @@
 //! Which cluster a server belongs to, and what its peers have said about theirs.
 //!
 //! The founders tell clusters apart from the first start on. The ID also does if the same founders
-//! begin again on empty disks. A founding by a call fixes the ID (`founding.rs`). After an offline
+//! begin again on empty disks. A founding by a call fixes the ID (`founding/mod.rs`). After an offline
 //! founding, a leader draws the ID and commits it (`core/upgrade.rs`). That ID is announced only once
 //! it is committed, so a server that has none yet may take it from any peer.
 //!

@@ -3,7 +3,7 @@
 //! It also keeps the first voters. The log has no entry for them, so a later change of
 //! `Config::members` would otherwise change who votes. Version 2 adds the cluster's ID, which a
 //! server needs before it can apply its log. A directory keeps version 1 until that ID is drawn.
-//! Version 3 adds the tickets of `founding.rs`, and only a file that has any is of that version.
+//! Version 3 adds the tickets of `founding/mod.rs`, and only a file that has any is of that version.
 //!
 //! No peer can say whose directory this is, so the file has a copy beside it.
 //!

@@ -106,9 +106,9 @@ async fn a_call_that_leaves_out_a_member_or_can_not_reach_it_changes_nothing() {
     assert!(!receipt.exists());
 
     cluster.join(cluster.config(IDS[0])).await;
-    fs::write(&receipt, "another file").unwrap();
+    fs::write(&receipt, "").unwrap();
     let why = refusal(&cluster.client(), &receipt).await;
-    assert!(why.contains("no intact receipt"), "{why}");
+    assert!(why.contains("delete the file"), "{why}");
     fs::remove_file(&receipt).unwrap();
     assert!(cluster.client().found(&receipt).await.unwrap().is_new);
 }
@@ -119,6 +119,9 @@ async fn a_repeated_call_founds_nothing_after_a_loss_of_disks() {
     let [receipt, other] = ["receipt", "other"].map(|name| cluster.dir.path().join(name));
     let mut client = cluster.client();
     let first = client.found(&receipt).await.unwrap();
+    // As an editor may save it.
+    let text = fs::read_to_string(&receipt).unwrap();
+    fs::write(&receipt, text.trim_end().replace('\n', "\r\n")).unwrap();
     client.propose("a").await.unwrap();
     for id in IDS {
         assert_eq!(stored_id(&cluster, id).await, first.cluster_id);

@@ -1,11 +1,11 @@
-//! Founds a cluster of running servers. `founding.rs` has the rules, whose numbers appear here.
+//! Founds a cluster of running servers. `founding/mod.rs` has the rules, whose numbers appear here.
 
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use afterimage_engine::__private::LaterRule;
-use afterimage_engine::fs::{FileExt, FsExt, SyncMode};
+use afterimage_engine::fs::{FileExt, Fs, FsExt, SyncMode};
 use futures_util::future::join_all;
 
 use super::{Client, ClusterPin};
@@ -162,6 +162,7 @@ async fn send(servers: &BTreeMap<NodeId, Reached>, tickets: &Tickets) -> Result<
     Ok(())
 }
 
+#[derive(Clone)]
 struct Receipt {
     path: PathBuf,
     cluster: String,
@@ -180,12 +181,14 @@ impl Receipt {
 
     fn parse(&self, text: &str) -> Option<Tickets> {
         let founder = |line: &str| {
-            let (id, ticket) = line.strip_prefix("founder ")?.split_once(' ')?;
+            let (id, ticket) = line.trim().strip_prefix("founder ")?.split_once(' ')?;
             Some((id.parse().ok()?, u64::from_str_radix(ticket, 16).ok()?))
         };
         let tickets = Tickets(text.lines().filter_map(founder).collect());
-        // The cluster's ID serves as the checksum.
-        (self.text(&tickets) == text).then_some(tickets)
+        // The cluster's ID serves as the checksum. An editor may have changed the ends of the lines.
+        let expected = self.text(&tickets);
+        let found = text.trim_start_matches('\u{feff}').split_whitespace();
+        found.eq(expected.split_whitespace()).then_some(tickets)
     }
 
     async fn read(&self) -> Result<Option<Tickets>, Error> {
@@ -200,37 +203,43 @@ impl Receipt {
         let tickets = self.parse(&String::from_utf8_lossy(&bytes));
         tickets.map(Some).ok_or_else(|| {
             Error::Refused(format!(
-                "{} exists, but is no intact receipt of the cluster `{}`",
+                "{} exists, but is no intact receipt of the cluster `{}`. A call that was \
+                 interrupted while it wrote this file has sent nothing: delete the file then. If the \
+                 cluster has ever run, use a copy of its receipt",
                 self.path.display(),
                 self.cluster
             ))
         })
     }
 
-    /// Never replaces a file. An earlier call may have written this receipt without syncing it.
+    /// Never changes a file's content.
     async fn write(&self, tickets: &Tickets) -> Result<(), Error> {
-        let (fs, path, text) = (rt::disk().await, self.path.clone(), self.text(tickets));
+        let (fs, receipt, tickets) = (rt::disk().await, self.clone(), tickets.clone());
         on_thread(move || {
-            let store = || {
-                let file = match fs.create_new(&path) {
-                    Ok(file) => file,
-                    Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-                        let is_same = fs.read(&path)? == text.as_bytes();
-                        if !is_same && LaterRule::ClientsPinTheCluster.is_kept() {
-                            return Err(error);
-                        }
-                        fs.open(&path)?
-                    }
-                    Err(error) => return Err(error),
-                };
-                // Also the same bytes: after a failed sync, only a new write makes them dirty again.
-                file.write_all_at(text.as_bytes(), 0)?;
-                file.sync(SyncMode::All)?;
-                let parent = path.parent().filter(|parent| *parent != Path::new(""));
-                fs.sync_dir(parent.unwrap_or(Path::new(".")))
-            };
-            store().map_err(Error::io(format!("write {}", path.display())))
+            let stored = receipt.store(&*fs, &tickets);
+            stored.map_err(Error::io(format!("write {}", receipt.path.display())))
         })
         .await
+    }
+
+    fn store(&self, fs: &dyn Fs, tickets: &Tickets) -> io::Result<()> {
+        let (file, bytes) = match fs.create_new(&self.path) {
+            Ok(file) => (file, self.text(tickets).into_bytes()),
+            // An earlier call may have failed to sync it, and only a new write makes it dirty again.
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+                let bytes = fs.read(&self.path)?;
+                let is_same =
+                    self.parse(&String::from_utf8_lossy(&bytes)).as_ref() == Some(tickets);
+                if !is_same && LaterRule::ClientsPinTheCluster.is_kept() {
+                    return Err(error);
+                }
+                (fs.open(&self.path)?, bytes)
+            }
+            Err(error) => return Err(error),
+        };
+        file.write_all_at(&bytes, 0)?;
+        file.sync(SyncMode::All)?;
+        let parent = self.path.parent().filter(|parent| *parent != Path::new(""));
+        fs.sync_dir(parent.unwrap_or(Path::new(".")))
     }
 }

@@ -165,9 +165,7 @@ pub async fn restore_if_deleted(shared: &Shared) {
     let (fs, dir) = (rt::disk().await, shared.config.dir.clone());
     let mut identity = Identity::blank(&shared.config);
     identity.origin = shared.cluster.origin();
-    identity
-        .ticket
-        .take_if(|_| shared.cluster.ticket().is_none());
+    identity.ticket = shared.cluster.ticket();
     // An ID that was learned and not yet stored needs a newer version of the file.
     if identity.origin.format < FORMAT {
         identity.origin.cluster_id = None;

@@ -42,6 +42,10 @@
 //! A second history thus needs the loss of the receipt and of every founder's directory, or a founder's
 //! rollback to its blank directory. The first leaves nothing that could tell the call from a first one.
 //! The second is a silent rollback, which only a witness can show (`docs/loss.md`).
+//! `model.rs` checks these rules in every short schedule.
+
+#[cfg(test)]
+mod model;
 
 use std::collections::BTreeMap;
 
