@@ -235,7 +235,8 @@ fn a_call_that_is_overtaken_by_an_election_adds_no_server_of_another_cluster() {
             "{results:?}"
         );
     }
-    crate::seeds(0..5).run(|| async { small::client_machine(1).spawn(scenario()).await.unwrap() });
+    let test = crate::seeds(0..5).allow_unfired_faults();
+    test.run(|| async { small::client_machine(1).spawn(scenario()).await.unwrap() });
 }
 
 /// Without that file, a start that finds the store gone would found the cluster a second time.

@@ -214,7 +214,7 @@ fn a_slow_leader_hands_over_under_a_mixed_overload() {
 /// The campaign has found a client that gave up each attempt just before its answer, for ever.
 #[test]
 fn a_client_outlasts_a_leader_that_is_slower_than_one_attempt() {
-    Test::new().seeds(1).run(|| async {
+    seeds(0..1).allow_unfired_faults().run(|| async {
         let world = three_servers();
         let latency = Duration::from_millis(20)..Duration::from_millis(21);
         NetSim::current().update_config(|net| net.send_latency = latency);
@@ -234,7 +234,7 @@ fn a_client_outlasts_a_leader_that_is_slower_than_one_attempt() {
 /// A call that is queued behind a sync which hangs must not cost its client a whole attempt.
 #[test]
 fn a_leader_whose_disk_hangs_sends_all_its_callers_on() {
-    Test::new().seeds(2).run(|| async {
+    seeds(0..2).allow_unfired_faults().run(|| async {
         let world = three_servers();
         let in_world = world.clone();
         let calls = async move {
@@ -263,7 +263,7 @@ fn a_leader_whose_disk_hangs_sends_all_its_callers_on() {
 /// The campaign has found a client that went back and forth between two removed servers.
 #[test]
 fn a_client_gets_past_a_server_that_names_a_former_leader() {
-    Test::new().seeds(1).run(|| async {
+    seeds(0..1).allow_unfired_faults().run(|| async {
         let world = three_servers();
         let (former, learner) = (NodeId(3), NodeId(4));
         let in_world = world.clone();
@@ -292,7 +292,7 @@ fn a_client_gets_past_a_server_that_names_a_former_leader() {
 
 #[test]
 fn a_leader_shows_the_repair_of_a_wiped_member() {
-    Test::new().seeds(1).run(|| async {
+    seeds(0..1).allow_unfired_faults().run(|| async {
         let world = three_servers();
         let machine = world.add_client_machine();
         let calls = async move {

@@ -208,7 +208,7 @@ fn followers_with_a_full_backlog_keep_their_leader() {
             call.await.unwrap();
         }
     }
-    let test = || Test::new().seeds(12);
+    let test = || Test::new().seeds(12).allow_unfired_faults();
     test().run(crowd_behind_a_slow_command);
     let with_bug = test().shrink_runs(0).try_run(|| async {
         let _bug = LaterRule::BusyFollowersAnswer.broken();

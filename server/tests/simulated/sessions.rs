@@ -139,7 +139,7 @@ fn campaign() {
 /// that answer would leave its outcome unknown for good.
 #[test]
 fn an_idle_client_renews_its_session_before_a_command() {
-    afterimage_madsim::Test::new().seeds(1).run(|| async {
+    crate::seeds(0..1).allow_unfired_faults().run(|| async {
         let ledger = Ledger::default();
         let servers = SERVERS.map(|id| {
             let mut config = small::config(id, &SERVERS);
