@@ -55,7 +55,7 @@ bugs! {
     Rule::OneVoteATerm, 676, &["two leaders of term"], quick;
     Rule::FollowersAcknowledgeWhatIsDurable, 434, &["remembers more of it"], quick;
     Rule::ReadsAskAQuorum, 1455, &["not linearizable"], quick;
-    Rule::InstallsBringTheirMembers, 147, &["two memberships at"], quick;
+    Rule::InstallsBringTheirMembers, 164, &["two memberships at"], quick;
     LaterRule::MachinesRunOutsideTheNode, 6, &["does not report its status"], slow;
     LaterRule::StalledLeadersHandOver, 859, &["the disk of leader"], quick;
     LaterRule::LaggingLeadersHandOver, 118, &["the state machine of leader"], quick;
@@ -71,9 +71,9 @@ bugs! {
     LaterRule::LostForwardsAreUnknown, 111, &["reported as without effect", "two indexes of the write"], quick;
     LaterRule::DamagedTailsAreNotTorn, 1141, &["no repair", "two terms of committed entry", "has another history"], damaged;
     LaterRule::DamagedFilesAreKept, 61, &["no repair"], damaged;
-    LaterRule::LostEntriesStillCountInVotes, 733, LOST_COMMIT, damaged;
+    LaterRule::LostEntriesStillCountInVotes, 781, LOST_COMMIT, damaged;
     LaterRule::ForgetfulMembersDoNotVote, 109, LOST_COMMIT, damaged;
-    LaterRule::PeersRememberIncarnations, 109, LOST_COMMIT, damaged;
+    LaterRule::PeersRememberIncarnations, 173, LOST_COMMIT, damaged;
     LaterRule::EntriesAreGatheredWithoutALeader, 21, &["no repair"], damaged;
 }
 
