@@ -2,6 +2,8 @@
 //! a thread here has looked at it.
 
 mod restarter;
+#[cfg(test)]
+mod tests;
 
 use std::io;
 use std::net::Shutdown;

@@ -15,8 +15,6 @@ mod network;
 mod processes;
 mod shared_temp;
 mod signals;
-#[cfg(test)]
-mod tests;
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -40,6 +38,7 @@ use landlock::Grant;
 pub use landlock::{Rules, Ruleset};
 use network::{Denial, Network};
 use processes::Processes;
+pub use processes::SUPERVISOR_NAME;
 use shared_temp::SharedTemp;
 
 /// The devices that keep nothing of what is written to them, and terminals.

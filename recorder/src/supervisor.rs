@@ -10,7 +10,7 @@ mod namespaces;
 mod reaper;
 
 use std::collections::BTreeMap;
-use std::ffi::{CStr, OsStr, OsString};
+use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, IoSlice, Read};
 use std::mem::MaybeUninit;
@@ -31,14 +31,11 @@ use rustix::process::{Pid, WaitOptions, waitpid};
 
 use crate::listener::Listener;
 use crate::recording::End;
-use crate::sandbox::Sandbox;
+use crate::sandbox::{SUPERVISOR_NAME, Sandbox};
 use crate::sys::{checked, close_others, is_readable_before, now};
 use crate::{handover, lock};
 pub(super) use namespaces::Namespaces;
 use reaper::Reaper;
-
-/// The name of a supervisor's processes, by which the sandbox finds where a run ends.
-pub const NAME: &CStr = c"check-parent";
 
 /// How often the wait for a program asks whether to stop it.
 const STOP_INTERVAL: Duration = Duration::from_millis(50);
@@ -114,7 +111,7 @@ impl Supervisor {
         // uses no other inherited descriptor, and exits without dropping anything.
         unsafe {
             command.pre_exec(move || {
-                rustix::thread::set_name(NAME)?;
+                rustix::thread::set_name(SUPERVISOR_NAME)?;
                 let program @ 1.. = checked(libc::fork())? else {
                     return Ok(());
                 };

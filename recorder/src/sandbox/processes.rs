@@ -5,11 +5,14 @@
 //! no descendant any more, and is known by the calls of it that the sandbox has seen.
 
 use std::collections::BTreeMap;
+use std::ffi::CStr;
 use std::fs;
 use std::sync::{Mutex, OnceLock};
 
 use crate::lock;
-use crate::supervisor;
+
+/// The name of a supervisor's processes, by which the sandbox finds where a run ends.
+pub const SUPERVISOR_NAME: &CStr = c"check-parent";
 
 /// A process, or one of its threads. All IDs are those that this process sees.
 #[derive(Clone)]
@@ -49,7 +52,7 @@ impl Process {
             group: numbers("NSpgid:")?.next()?,
             parent: numbers("PPid:")?.next()?,
             ids,
-            is_supervisor: field("Name:")?.trim().as_bytes() == supervisor::NAME.to_bytes(),
+            is_supervisor: field("Name:")?.trim().as_bytes() == SUPERVISOR_NAME.to_bytes(),
         })
     }
 

@@ -23,7 +23,7 @@ use rustix::process::{Pid, Signal, WaitOptions, chdir, getpid, kill_process, wai
 
 use super::reaper::{Reaper, reply};
 use super::{Header, Namespaces, STOP};
-use crate::sandbox::{Rules, Ruleset};
+use crate::sandbox::{Rules, Ruleset, SUPERVISOR_NAME};
 use crate::sys::checked;
 use crate::{handover, seccomp};
 
@@ -91,7 +91,7 @@ unsafe fn outer(
     let namespaces = confinement.namespaces;
     // Signals from the terminal are for the search only.
     rustix::process::setpgid(None, None)?;
-    rustix::thread::set_name(super::NAME)?;
+    rustix::thread::set_name(SUPERVISOR_NAME)?;
     // SAFETY: by the contract, no owner of a descriptor runs again. `signal` gets no pointer.
     unsafe {
         close_private_files(socket)?;

@@ -2,15 +2,15 @@
 
 use std::io::{BufRead, BufReader};
 use std::net::{TcpListener, TcpStream};
-use std::os::unix::net::{UnixListener, UnixStream};
+use std::os::unix::net::UnixListener;
 use std::process::{ChildStdin, Stdio};
 
 use afterimage_prerequisites::{program, require};
 use rustix::io::Errno;
-use rustix::process::{Pid, test_kill_process};
+use rustix::process::test_kill_process;
 
 use super::*;
-use crate::listener::call_in_sandbox;
+use crate::sandbox::SandboxOptions;
 
 /// A server that is no descendant of this process. It ends when this is dropped.
 struct Daemon {
