@@ -11,8 +11,10 @@ use afterimage_sim::plan::seed_file::SeedFile;
 use crate::shell::{Shell, check_error, root};
 
 const PLAN: &str = "plan 1\nscenario store\ns1 append 1/1:8\ns2 crash op=sync:log-* point=before keep=none\ns3 append 1/2:8\ns4 restart\ns5 check\n";
-const HISTORY: &str = r#"{"process":0,"type":"invoke","f":"read"}
-{"process":0,"type":"ok","f":"read","value":null}"#;
+const HISTORY: &str = r#"{"process":0,"type":"invoke","f":"write","value":1}
+{"process":0,"type":"ok","f":"write","value":1}
+{"process":0,"type":"invoke","f":"read"}
+{"process":0,"type":"ok","f":"read","value":1}"#;
 const NO_TESTS: &str = r#"{"tests":[]}"#;
 
 #[test]
@@ -82,7 +84,8 @@ fn a_plan_gives_the_same_run_however_it_was_saved() {
 #[test]
 fn no_encoding_hides_a_wrong_value() {
     let shell = Shell::new();
-    let write = "; caf\u{e9}\n{:process 0 :type :invoke :f :write :value \"\u{e9}\"}\n";
+    let write = "; caf\u{e9}\n{:process 0 :type :invoke :f :write :value \"\u{e9}\"}\n\
+                 {:process 0 :type :ok :f :write}\n";
     let read = |seen| {
         format!(
             "{{:process 1 :type :invoke :f :read}}\n{{:process 1 :type :ok :f :read :value \"{seen}\"}}"

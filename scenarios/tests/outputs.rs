@@ -262,7 +262,7 @@ fn a_history_without_any_result_is_inconclusive() {
     let shell = Shell::new();
     shell.put(
         "h",
-        "0 :invoke :write 1\n0 :info :write 1\n1 :invoke :cas [2 3]\n1 :fail :cas [2 3]\n",
+        "0 :invoke :write 1\n0 :ok :write 1\n1 :invoke :cas [2 3]\n1 :fail :cas [2 3]\n",
     );
     assert_eq!(
         shell.json("check h --model register", 3)["conclusive"],
