@@ -214,17 +214,7 @@ fn simulate<F: Future<Output = Met>>(
 /// Runs this many seeds, unless the `MADSIM_TEST_*` variables choose others. Together they must
 /// meet all that is `required`.
 pub fn campaign<F: Future<Output = Met>>(seeds: u64, required: &[&str], run: fn() -> F) {
-    campaign_from(0, seeds, required, run);
-}
-
-pub fn campaign_from<F: Future<Output = Met>>(
-    first: u64,
-    seeds: u64,
-    required: &[&str],
-    run: fn() -> F,
-) {
-    let (ran, total) =
-        simulate(first..first + seeds, None, run).unwrap_or_else(|error| panic!("{error}"));
+    let (ran, total) = simulate(0..seeds, None, run).unwrap_or_else(|error| panic!("{error}"));
     println!("in {ran} seeds: {total:#?}");
     for name in required {
         assert!(ran < seeds || total.contains_key(name), "never met: {name}");
