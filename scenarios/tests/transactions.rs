@@ -82,7 +82,11 @@ fn bad_input_is_refused_with_its_cause() {
         ("[:r :y]", "[:r nil]", "not a key"),
         ("[:r :y []]", "[:r :y]", "line 5: `value`"),
         ("[:r :y []]", "[:r :z []]", "line 5: ends the operation of"),
-        ("[[:r :x [1 3]]]", "nil", "not an array of steps"),
+        (
+            "[[:r :x [1 3]] [:r :y [1]]]",
+            "nil",
+            "not an array of steps",
+        ),
         ("[1 3]", "#{1 3}", "line 11: `value`"),
         (":f :txn", ":f :read", "list-append knows no `read`"),
         (":time 5", ":key 5", "each step names its key"),

@@ -10,10 +10,11 @@ use super::Shell;
 use super::reports::assert_has;
 use crate::machine::recorder;
 
-/// Counts its runs, and interrupts the command at the fifth.
+/// Counts its runs, and interrupts the command at the fifth. It reads the command's messages from
+/// descriptor 3, because a file that it opens would be an input that changes.
 const INTERRUPTS: &str = "#!/bin/sh
 echo >> \"$RUNS\"
-[ \"$(wc -l < \"$RUNS\")\" != 5 ] || { kill -INT $PPID; until grep -q stopping log; do :; done; }
+[ \"$(wc -l < \"$RUNS\")\" != 5 ] || { kill -INT $PPID; until grep -q stopping <&3; do :; done; }
 exec ./check \"$@\"
 ";
 
@@ -29,7 +30,7 @@ fn a_stopped_search_is_resumed_without_its_passed_checks() {
         )
     };
     let runs = || fs::read(shell.path().join("runs")).unwrap().len();
-    let stopped = shell.json(&command("", "./save sync sync 2> log"), 130);
+    let stopped = shell.json(&command("", "./save sync sync 2> log 3< log"), 130);
     assert_eq!(stopped["complete"], false);
     assert!(
         shell
