@@ -259,13 +259,8 @@ impl Campaign {
             |run| {
                 campaigned.count(&run.report);
                 is_any_refused |= run.report.refusal.is_some();
-                if let Some(Refusal::Untestable {
-                    why,
-                    is_setup: true,
-                    ..
-                }) = &run.report.refusal
-                {
-                    untestable = Some(Failure::vacuous(run.report.resolved.clone(), why.clone()));
+                untestable = wrong_setup(&run);
+                if untestable.is_some() {
                     return Ok(ControlFlow::Break(()));
                 }
                 checked_ms =
@@ -290,12 +285,7 @@ impl Campaign {
             println!("not tested: {REAL_IO_ALLOWED}");
         }
         if let (Some(search), None) = (&search, &failed) {
-            let progress = search.progress();
-            println!("search: {progress}");
-            progress.of_corpus().inspect(|it| println!("corpus: {it}"));
-            search
-                .save()
-                .unwrap_or_else(|error| panic!("no seed failed, but {error}"));
+            end_search(search);
         }
         if self.tolerates(vacuous.len() as u64, campaigned.seeds, is_any_refused) {
             vacuous.clear();
@@ -524,6 +514,23 @@ impl Campaign {
         };
         campaigned
     }
+}
+
+/// The failure of a campaign whose other seeds would be refused like this run.
+fn wrong_setup(run: &SeedRun) -> Option<Failure> {
+    let refusal = run.report.refusal.as_ref()?;
+    matches!(refusal, Refusal::Untestable { is_setup: true, .. })
+        .then(|| Failure::vacuous(run.report.resolved.clone(), refusal.to_string()))
+}
+
+/// Prints how far a search without a failure has come, and saves its corpus.
+fn end_search(search: &Search) {
+    let progress = search.progress();
+    println!("search: {progress}");
+    progress.of_corpus().inspect(|it| println!("corpus: {it}"));
+    search
+        .save()
+        .unwrap_or_else(|error| panic!("no seed failed, but {error}"));
 }
 
 #[cfg(test)]
