@@ -26,6 +26,27 @@ const SPIN_FRACTION: u64 = 8;
 /// A handler that returns to the faulting instruction makes a loop without a call.
 const SIGNALS_PER_TURN_MAX: u32 = 16;
 
+/// The registers of a thread whose call is skipped, and has this result.
+fn returning(registers: Registers, result: i64) -> Registers {
+    Registers {
+        orig_rax: NO_CALL,
+        rax: result.cast_unsigned(),
+        ..registers
+    }
+}
+
+/// The registers with which a thread goes on. `None` if they stay as they are.
+fn leaving_call(registers: Registers, state: State) -> Option<Registers> {
+    match state {
+        State::Returns(result) => Some(returning(registers, result)),
+        State::Repeats | State::Restartable => Some(Registers {
+            rip: registers.rip - SYSCALL_INSTRUCTION.len() as u64,
+            ..returning(registers, registers.orig_rax.cast_signed())
+        }),
+        _ => None,
+    }
+}
+
 impl Kernel<'_> {
     pub(super) fn resume(&mut self) -> Result<(), GuestError> {
         self.record_call();
@@ -34,22 +55,9 @@ impl Kernel<'_> {
         (thread.progress, thread.deadline_ns, thread.is_signalled) =
             (Progress::default(), None, false);
         thread.awaited_date_ns = None;
-        let returning = |result: i64| Registers {
-            orig_rax: NO_CALL,
-            rax: result.cast_unsigned(),
-            ..registers
-        };
         let number = registers.orig_rax.cast_signed();
-        match state {
-            State::Returns(result) => tracee.set_registers(returning(result))?,
-            State::Repeats | State::Restartable => {
-                let rip = registers.rip - SYSCALL_INSTRUCTION.len() as u64;
-                tracee.set_registers(Registers {
-                    rip,
-                    ..returning(number)
-                })?;
-            }
-            _ => {}
+        if let Some(registers) = leaving_call(registers, state) {
+            tracee.set_registers(registers)?;
         }
         let boot_ns = self.hardware.boot.at_ns;
         let boot_date_ns = boot_ns + self.hardware.wall_offset_ns;
@@ -73,7 +81,7 @@ impl Kernel<'_> {
         if state == State::Restartable && matches!(stop, Stop::Signal(_)) {
             tracee.set_registers(Registers {
                 orig_rax: registers.orig_rax,
-                ..returning(-ERESTARTSYS)
+                ..returning(registers, -ERESTARTSYS)
             })?;
         }
         let mut signals = 0;
