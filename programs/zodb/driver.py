@@ -12,7 +12,11 @@ import store
 
 class Zodb(store.Store):
     def __init__(self, directory, mode):
-        self.db = DB(FileStorage(os.path.join(directory, "Data.fs")))
+        path = os.path.join(directory, "Data.fs")
+        # What an operator would do after a kill between the two renames of a pack.
+        if mode == "restore" and not os.path.exists(path) and os.path.exists(f"{path}.old"):
+            os.rename(f"{path}.old", path)
+        self.db = DB(FileStorage(path))
         self.connection = self.db.open()
         if "t" not in self.connection.root():
             self.connection.root()["t"] = IOBTree()
