@@ -87,11 +87,12 @@ pub mod __private {
     pub use crate::explore::own::saved::SavedResult;
     pub use crate::explore::own::schedule::{Schedule, Switch};
     pub use crate::explore::own::schedules::{ScheduleOptions, explore_schedules, forwarding_acks};
+    pub use crate::explore::own::store::StopKind;
     pub use crate::health::{Ailment, HealthRecord};
     pub use crate::interposer::{
         INTERPOSER, Interposer, begin_run, report_escape, take_escape, write_back_maps,
     };
-    pub use crate::real_io::without_real_changes;
+    pub use crate::real_io::{on_new_thread, without_real_changes};
     pub use crate::recording::backed::verify_bytes;
     pub use crate::recording::details::remove_prints;
     pub use crate::recording::names::LOCKED;

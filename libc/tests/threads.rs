@@ -170,6 +170,27 @@ fn injected_faults_reach_the_process() {
 }
 
 #[test]
+fn a_worker_s_assertion_is_no_report_of_a_fault() {
+    let explore = |on_error: fn(std::io::Error)| {
+        let workload = |acks: &Acks<u8>| {
+            let worker = thread::spawn(move || open_log().map_err(on_error).is_ok());
+            if !worker.join().unwrap_or(false) {
+                return Err(std::io::Error::other("the worker is gone").into());
+            }
+            put(1, acks)
+        };
+        let faults = Explore::new().depth(1).io_faults(true);
+        explore_with(faults, |threads| threads.schedules(1), workload)
+    };
+    let asserting = explore(|_| panic!("the log is missing"));
+    assert_finds(&asserting, &["vacuous: ", "the log is missing"]);
+    let unwrapping = explore(|error| panic!("{error:?}"));
+    assert_says(&unwrapping, &["that ended with the injected error"]);
+    assert_eq!(unwrapping.explored.excused.with_own_error, 0);
+    assert_says(&explore(drop), &["such as \"the worker is gone\""]);
+}
+
+#[test]
 fn clocks_random_numbers_and_identities_repeat() {
     let run = || {
         explore(2, |acks| {

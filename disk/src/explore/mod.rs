@@ -18,7 +18,9 @@ mod point;
 mod search;
 
 pub use crate::choices::Level;
-pub use own::{Acks, Explore, Explored, ExploredSchedules, Failure, Inconsistent, Outcome};
+pub use own::{
+    Acks, ExcusedRuns, Explore, Explored, ExploredSchedules, Failure, Inconsistent, Outcome,
+};
 #[doc(hidden)]
 pub use point::{CrashKind, Op, Place, Point, RecoveryRun, Trail};
 pub use search::Counts;

@@ -9,6 +9,8 @@ use afterimage_syscalls::seccomp::{Only, filter, native};
 use afterimage_syscalls::{Call, Caller, watch};
 use libc::c_long;
 
+pub const IS_SUPPORTED: bool = true;
+
 /// The calls that change an open file, each with the index of that descriptor. The file may have
 /// been opened before the test.
 #[rustfmt::skip] // A table.
@@ -34,10 +36,14 @@ pub fn refuse_changes<T: Send>(
         .iter()
         .map(|&(number, file)| (number, Only::Above(file, libc::STDERR_FILENO)));
     let held = writes
-        .chain([SHARED_MAP])
+        .chain([SHARED_MAP, (libc::SYS_io_uring_setup, Only::Always)])
         .chain(OPENS.iter().copied())
         .chain(by_path);
     let answer = |caller: &Caller, call: Call| {
+        // No filter sees the requests of a ring. Programs fall back, as on a kernel without io_uring.
+        if call.number == libc::SYS_io_uring_setup {
+            return Some(-i64::from(libc::ENOSYS));
+        }
         note(
             changed(caller, call)
                 .into_iter()

@@ -11,7 +11,7 @@ use libc::{seccomp_notif, sock_filter};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::{Errno, retry_on_intr};
 
-use crate::seccomp::{answer_call, can_listen, held_call, listen_to_calls, wake_in_turn};
+use crate::seccomp::{answer_call, held_call, listen_to_calls, wake_in_turn};
 use crate::{Call, Caller};
 
 /// Receives one call, and ends it with the result of `answer`: see [`answer_call`].
@@ -31,7 +31,8 @@ pub fn serve_call(
 /// Runs `work` on a new thread, while this thread answers the calls that `filter` holds.
 ///
 /// The threads and processes that `work` starts inherit the filter, and nothing can remove it. Those
-/// that outlive `work` may be a pool that the whole process shares, so their later calls all run.
+/// that outlive `work` may be a pool that the whole process shares, so their later calls all run. Such
+/// a thread can't watch in its turn: Linux refuses a second listener with `EBUSY`.
 ///
 /// `answer` must not wait for a lock that `work` may hold in such a call.
 pub fn watch<T: Send>(
@@ -39,7 +40,6 @@ pub fn watch<T: Send>(
     mut answer: impl FnMut(&Caller, Call) -> Option<i64>,
     work: impl FnOnce() -> T + Send,
 ) -> io::Result<T> {
-    can_listen()?;
     let (running, ended) = UnixStream::pair()?;
     let (sender, receiver) = mpsc::sync_channel(1);
     thread::scope(|scope| {

@@ -2,6 +2,11 @@
 
 mod faults;
 mod known;
+#[cfg(all(
+    target_os = "linux",
+    any(target_arch = "x86_64", target_arch = "aarch64")
+))]
+mod listener;
 mod log;
 mod on_ext4;
 mod recovery;

@@ -2,6 +2,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "these stores use real files")]
 
+use std::io;
 use std::path::Path;
 use std::sync::Mutex;
 
@@ -12,7 +13,7 @@ use super::log::{Log, Variant};
 use super::{explore, failure, put_all, unwrapped, verify, workload};
 
 #[track_caller]
-fn assert_vacuous(explored: Explored, cause: &str) {
+pub(super) fn assert_vacuous(explored: Explored, cause: &str) {
     let text = unwrapped(&failure(explored).to_string());
     assert!(
         text.starts_with("vacuous: ") && text.contains(cause),
@@ -100,7 +101,7 @@ fn a_recovery_with_faults_must_tell_a_wrong_answer_from_an_error() {
         Explore::new().io_faults(true).depth(2).run_with_recovery(
             |_, acks| workload(Variant::Correct, acks),
             |_, acked, _| {
-                let log = Log::open(Variant::Correct).map_err(|_| "the store's own error")?;
+                let log = Log::open(Variant::Correct).map_err(|_| own_error())?;
                 verify(&log, acked).or_else(|_| wrong_answer())
             },
         )
@@ -108,6 +109,126 @@ fn a_recovery_with_faults_must_tell_a_wrong_answer_from_an_error() {
     assert_vacuous(explore(|| Err("lost".into())), "Return `Inconsistent`");
     assert_vacuous(explore(|| panic!("lost")), "Return `Inconsistent`");
     explore(|| Err(Inconsistent::new("lost").into())).assert();
+    explore(|| Err(io::Error::other(Inconsistent::new("lost")).into())).assert();
+}
+
+/// It drops the error that has caused it.
+fn own_error() -> io::Error {
+    io::Error::other("the store's own error")
+}
+
+/// The two forms of an assertion that has failed.
+const ASSERTIONS: [fn() -> Outcome; 2] = [|| Err("7 is lost".into()), || panic!("7 is lost")];
+
+/// The workload reads each put back before it acknowledges it, so no recovery looks for a lost one.
+fn explore_reading_back(variant: Variant, wrong_answer: fn() -> Outcome) -> Explored {
+    Explore::new().io_faults(true).depth(1).run(
+        |_, acks| {
+            Log::open(variant)?.put(7)?;
+            if !Log::open(variant)?.keys.contains(&7) {
+                return wrong_answer();
+            }
+            acks.ack(7);
+            Ok(())
+        },
+        |_, acked| verify(&Log::open(variant)?, acked),
+    )
+}
+
+#[test]
+fn a_workload_s_assertion_is_no_report_of_a_fault() {
+    let buggy = Variant::IgnoresWriteError;
+    for assertion in ASSERTIONS {
+        let cause = "@write1`, the workload ends with what may be a wrong answer";
+        assert_vacuous(explore_reading_back(buggy, assertion), cause);
+        explore_reading_back(Variant::Correct, assertion).assert();
+    }
+    let explored = explore_reading_back(buggy, || Err(Inconsistent::new("7 is lost").into()));
+    assert_eq!(failure(explored).what, "7 is lost");
+}
+
+#[test]
+fn a_recovery_s_assertion_is_no_report_of_a_fault_even_without_durability() {
+    for assertion in ASSERTIONS {
+        for is_integrity in [false, true] {
+            let explore = |takes_error_for_absence: bool| {
+                let explore = Explore::new().io_faults(true).integrity(is_integrity);
+                explore.run(
+                    |_, acks| {
+                        fs::write("data", "")?;
+                        if is_integrity {
+                            acks.ack(());
+                        }
+                        Ok(())
+                    },
+                    |_, _| {
+                        let is_listed = fs::read_dir(".")?.count() > 0;
+                        let exists = match fs::File::open("data") {
+                            Err(error) if error.kind() == io::ErrorKind::NotFound => false,
+                            Err(_) if takes_error_for_absence => false,
+                            opened => opened.map(|_| true)?,
+                        };
+                        if is_listed == exists {
+                            Ok(())
+                        } else {
+                            assertion()
+                        }
+                    },
+                )
+            };
+            assert_vacuous(explore(true), "the check ends with what may be a wrong");
+            explore(false).assert();
+        }
+    }
+}
+
+#[test]
+fn each_run_that_a_fault_excuses_is_counted() {
+    let explore = |explore: Explore, report: fn(io::Error) -> Outcome| {
+        explore.depth(1).run(
+            |_, acks| match Log::open(Variant::Correct).and_then(|mut log| log.put(1)) {
+                Ok(()) => {
+                    acks.ack(1);
+                    Ok(())
+                }
+                Err(error) => report(error),
+            },
+            |_, acked| verify(&Log::open(Variant::Correct)?, acked),
+        )
+    };
+    let last_line = |explored: Explored| {
+        explored.assert();
+        explored.to_string().lines().last().unwrap().to_owned()
+    };
+    let pass_on: fn(io::Error) -> Outcome = |error| Err(error.into());
+    assert!(!last_line(explore(Explore::new(), pass_on)).contains("excused"));
+
+    let faults = Explore::new().io_faults(true);
+    let runs = explore(faults, pass_on).excused.with_fault;
+    let excused = |end| format!("excused after a fault: {runs} runs that ended with {end}");
+    for report in [pass_on, |error| panic!("{error:?}")] {
+        assert_eq!(
+            last_line(explore(faults, report)),
+            excused("the injected error")
+        );
+    }
+    assert_eq!(
+        last_line(explore(faults, |_| Err(own_error().into()))),
+        excused("an error of the store's own, such as \"the store's own error\"")
+    );
+    let gives_up: fn(io::Error) -> Outcome = |_| panic!("the store gives up");
+    assert_vacuous(explore(faults, gives_up), "`Explore::fault_reports`");
+    assert_vacuous(
+        explore(faults.fault_reports(&["other"]), gives_up),
+        "gives up",
+    );
+    assert_eq!(
+        last_line(explore(faults.fault_reports(&["gives up"]), gives_up)),
+        excused("one of the `fault_reports`")
+    );
+    let wrong: fn(io::Error) -> Outcome = |_| Err(Inconsistent::new("gives up").into());
+    let explored = explore(faults.fault_reports(&["gives up"]), wrong);
+    assert_eq!(failure(explored).what, "gives up");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! fjall's issue 304: a batch is acknowledged although its write to the journal has failed.
 
-use afterimage_disk::explore::Explore;
+use afterimage_disk::explore::{Explore, Inconsistent};
 use fjall::{Database, KeyspaceCreateOptions, PersistMode};
 
 #[test]
@@ -27,7 +27,9 @@ fn a_committed_batch_survives() {
                 db => db?,
             };
             let rows = db.keyspace("rows", KeyspaceCreateOptions::default)?;
-            assert!(rows.contains_key([*last, 9])?, "batch {last} is lost");
+            if !rows.contains_key([*last, 9])? {
+                return Err(Inconsistent::new(format!("batch {last} is lost")).into());
+            }
             Ok(())
         },
     );

@@ -1,6 +1,6 @@
 //! After a worker of fjall has met an I/O error, dropping the database hangs.
 
-use afterimage_disk::explore::Explore;
+use afterimage_disk::explore::{Explore, Inconsistent};
 use fjall::{Database, KeyspaceCreateOptions, PersistMode};
 
 #[test]
@@ -22,7 +22,9 @@ fn a_database_that_flushes_closes() {
         |_, acked| {
             let Some(last) = acked.last() else { return Ok(()) };
             let db = Database::builder("/sim").open()?;
-            assert!(db.keyspace("rows", small)?.contains_key([*last])?, "{last} is lost");
+            if !db.keyspace("rows", small)?.contains_key([*last])? {
+                return Err(Inconsistent::new(format!("{last} is lost")).into());
+            }
             Ok(())
         },
     );

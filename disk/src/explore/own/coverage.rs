@@ -36,10 +36,9 @@ const FAULTS: [&str; 5] = [
 ];
 
 pub(super) const RECOVERY_USES_DISK: &str = "a file operation after a crash";
-pub(super) const RECOVERY_HAS_OTHER_ERROR: &str = "a recovery's own error after a fault";
 
-// Each option has a limit, which is listed whenever it is on. `Explored` can't get more fields, so
-// that is also how its text tells which options were on.
+// Each option has a limit, which is listed whenever it is on. That is also how the text of
+// `Explored` tells which options were on.
 const FAULT_LIMIT: &str = "two faults in one process, and corrupted data";
 const RECOVERY_LIMIT: &str = "more crashes in a row than `depth`";
 
@@ -49,14 +48,13 @@ const _: () = assert!(crate::choices::GROUPS_MAX == 120);
 pub(super) const REPLAYED: &str = "all but the replayed crashes";
 pub(super) const REAL_FILES: &str = "data outside the simulated disk (`allow_real_io`)";
 pub(super) const DURABILITY: &str = "whether acknowledged data survives (`integrity`)";
-const OTHER_ERRORS: &str = "wrong answers after a fault, unless they are `Inconsistent`";
 pub(super) const KNOWN_FAILURES: &str = "what follows a known failure";
 pub(super) const REST_OF_WORKLOAD: &str = "the rest of the workload, which has a known failure";
 pub(super) const OUT_OF_TIME: &str = "the rest of the search, because `time_limit` was reached";
 pub(super) const BLOCKED_WORKERS: &str = "whether the workers that wait for a lock or a full channel at the \
                                           end are deadlocked (join them)";
 /// What the test has declared, or what hides no loss. A blind test has failed in `vacuity`.
-const FACTS: [&str; 3] = [OTHER_ERRORS, REAL_FILES, DURABILITY];
+const FACTS: [&str; 2] = [REAL_FILES, DURABILITY];
 /// These, `OVER_BUDGET` and `SOME_SCHEDULES` are the sampled gaps.
 const INCOMPLETE: [&str; 4] = [BLOCKED_WORKERS, CAPPED, REST_OF_WORKLOAD, OUT_OF_TIME];
 /// The summary of the schedules has a line for it.
@@ -98,20 +96,11 @@ pub(super) fn seen_in(explore: &Explore, role: Role, run: &ProcessRun) -> Seen {
             _ => None,
         });
     }
-    let is_excused = run.failure().is_none();
-    let stop = run.stop.as_ref().filter(|_| is_excused);
-    // An error without this word of the disk's may be the store's own, or a finding of the check.
-    let is_other = stop.is_some_and(|stop| !stop.message.to_lowercase().contains("injected"));
     let events = [
         (ACK, !run.acks.is_empty()),
         (RECOVERY_ACK, is_recovery && !run.acks.is_empty()),
         (RECOVERY_FAULT, is_recovery && run.first_fault().is_some()),
         (RECOVERY_USES_DISK, is_recovery && !run.ops.is_empty()),
-        (OTHER_ERRORS, is_other),
-        (
-            RECOVERY_HAS_OTHER_ERROR,
-            is_recovery && is_other && run.first_fault().is_some(),
-        ),
     ];
     let happened = events.into_iter().filter(|(_, happened)| *happened);
     seen.extend(happened.map(|(what, _)| what));
@@ -128,7 +117,6 @@ pub(super) fn not_covered(explore: &Explore, seen: &Seen) -> Vec<&'static str> {
         items.push(FAULT_LIMIT);
     }
     items.retain(|item| !seen.contains(item));
-    items.extend(seen.get(OTHER_ERRORS));
     items
 }
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{REPLAY, coverage, schedule};
+use super::{ExcusedRuns, REPLAY, coverage, schedule};
 use crate::explore::search::Counts;
 use crate::lines::wrapped;
 use crate::numbers::plural;
@@ -15,6 +15,8 @@ pub struct Explored {
     /// limits of the options that were on. If too much was unsynced to try all states of the level,
     /// the last item says so.
     pub not_covered: Vec<&'static str>,
+    /// The runs that an injected fault has ended.
+    pub excused: ExcusedRuns,
     /// The simplest failure that was found.
     pub failure: Option<Failure>,
 }
@@ -59,7 +61,8 @@ impl fmt::Display for Explored {
             plural(self.counts.crash_points, "crash point"),
             plural(self.counts.recoveries, "check"),
         )?;
-        coverage::write(f, &self.not_covered)
+        coverage::write(f, &self.not_covered)?;
+        self.excused.fmt(f)
     }
 }
 

@@ -10,6 +10,7 @@ use afterimage_fs::Fs;
 use serde::{Deserialize, Serialize};
 
 use super::schedule::{Schedule, Switch};
+use super::store::StopKind;
 pub use super::switch_point::{Access, SwitchPoint};
 use crate::recording::origin::Origin;
 use crate::recording::stacks::Stacks;
@@ -144,8 +145,7 @@ impl fmt::Display for Caller {
 #[derive(Default, Serialize, Deserialize)]
 pub struct Launched {
     pub error: Option<String>,
-    /// No injected fault excuses the error.
-    pub is_inconsistent: bool,
+    pub error_kind: StopKind,
     pub caught_panic: Option<String>,
     pub threads: Vec<ThreadReport>,
     /// The age of its machine, by the number of file operations that it had made.

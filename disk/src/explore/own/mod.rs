@@ -3,6 +3,7 @@
 mod coverage;
 mod downtime;
 mod effort;
+mod excuses;
 mod explanation;
 mod explored;
 mod fault_report;
@@ -18,7 +19,7 @@ pub(crate) mod schedule;
 pub(crate) mod schedules;
 mod series;
 mod shrink;
-mod store;
+pub(crate) mod store;
 mod switch_point;
 mod under_test;
 mod vacuity;
@@ -33,6 +34,7 @@ use afterimage_fs::Fs;
 use super::search::Bounds;
 use crate::choices::Level;
 use crate::disk::Profile;
+pub use excuses::ExcusedRuns;
 pub use explored::{Explored, ExploredSchedules, Failure};
 use position::Position;
 use store::{Closures, Observer, Store};
@@ -115,6 +117,7 @@ pub struct Explore {
     integrity: bool,
     seeds: Option<u64>,
     known: &'static [&'static str],
+    fault_reports: &'static [&'static str],
     require_complete: bool,
     /// Whether the second closure can acknowledge.
     recovery_acks: bool,
@@ -146,8 +149,8 @@ impl<A: fmt::Debug> Acks<A> {
 
 /// The error with which a closure says that the store gave a wrong answer.
 ///
-/// After an injected fault, any other error counts as the store's correct report of that fault.
-/// This one is a failure even then: a store may not answer a failed read with "no such key".
+/// After an injected fault, the store's errors count as its correct reports of that fault. This one
+/// is a failure even then: a store may not answer a failed read with "no such key".
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct Inconsistent {
@@ -198,9 +201,27 @@ impl Explore {
     ///
     /// The closure may then return an error or panic, which ends its process, or carry on. Either
     /// way the crashes follow, and a restart on the same page cache. No fault is injected into the
-    /// recovery from the last crash of a series. Off by default.
+    /// recovery from the last crash of a series. Return [`Inconsistent`] for a wrong answer, and see
+    /// [`Explore::fault_reports`]. Off by default.
     pub fn io_faults(mut self, on: bool) -> Self {
         self.io_faults = on;
+        self
+    }
+
+    /// Declares that each message with one of these texts is the store's report of an injected fault.
+    ///
+    /// After a fault, a panic or an error that is only a text may also be a failed assertion. So it fails
+    /// the test as vacuous, unless it has the injected error or one of these texts.
+    ///
+    /// # Panics
+    ///
+    /// If a text is empty, since that would excuse everything.
+    pub fn fault_reports(mut self, texts: &'static [&'static str]) -> Self {
+        assert!(
+            texts.iter().all(|text| !text.trim().is_empty()),
+            "the text of a fault's report must not be empty"
+        );
+        self.fault_reports = texts;
         self
     }
 

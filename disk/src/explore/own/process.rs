@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::faults::Fault;
 use super::launcher::Launched;
-use super::store::{Ack, Acked, Observer, Role, Stop, Turn};
+use super::store::{Ack, Acked, Observer, Role, Stop, StopKind, Turn};
 use super::under_test::StoreUnderTest;
 use crate::disk::{OpOutcome, OpRecord, SimFs};
 use crate::explore::point::{Place, Point};
@@ -136,9 +136,11 @@ impl ProcessRun {
         self.ops.iter().position(is_fault)
     }
 
-    /// What is wrong, if anything. After a fault, a store may stop with an error or a panic.
+    /// What is wrong, if anything. After a fault, a store may stop with an error or a panic: see
+    /// `excuses.rs`.
     pub fn failure(&self) -> Option<&Stop> {
-        (self.stop.as_ref()).filter(|stop| stop.is_inconsistent || self.first_fault().is_none())
+        (self.stop.as_ref())
+            .filter(|stop| stop.kind == StopKind::Failure || self.first_fault().is_none())
     }
 
     /// The message of its failure, unless that is suppressed.

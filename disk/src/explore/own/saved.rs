@@ -2,13 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Explored, ExploredSchedules, Failure};
+use super::{ExcusedRuns, Explored, ExploredSchedules, Failure};
 use crate::explore::search::Counts;
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct SavedResult {
     counts: [u64; 4],
     not_covered: Vec<String>,
+    excused: ExcusedRuns,
     failure: Option<[String; 4]>,
     schedules: [u64; 2],
     threads: u32,
@@ -22,6 +23,7 @@ impl From<&ExploredSchedules> for SavedResult {
         let Explored {
             counts,
             not_covered,
+            excused,
             failure,
         } = &it.explored;
         let texts =
@@ -34,6 +36,7 @@ impl From<&ExploredSchedules> for SavedResult {
                 counts.recoveries,
             ],
             not_covered: not_covered.iter().map(|text| (*text).to_owned()).collect(),
+            excused: excused.clone(),
             failure: failure.as_ref().map(texts),
             schedules: [it.schedules, it.distinct_schedules],
             threads: it.threads,
@@ -55,6 +58,7 @@ impl From<SavedResult> for ExploredSchedules {
                 recoveries,
             },
             not_covered: it.not_covered.into_iter().map(|it| &*it.leak()).collect(),
+            excused: it.excused,
             failure: it
                 .failure
                 .map(|[what, explanation, crashes, trace]| Failure {

@@ -5,10 +5,12 @@
 //! The trait [`Store`] hides their types, so that the code that explores a store is compiled once,
 //! and not again for each test.
 
-use std::fmt;
+use std::error::Error;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{fmt, io, iter};
 
 use afterimage_fs::Fs;
+use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::launcher::{Caller, Deed, Launched};
@@ -71,10 +73,42 @@ impl Role {
 #[derive(Debug, Clone)]
 pub struct Stop {
     pub message: String,
-    /// The error is an [`Inconsistent`], which no injected fault excuses.
-    pub is_inconsistent: bool,
+    pub kind: StopKind,
     /// The `FailureFilter` has taken it out.
     pub is_suppressed: bool,
+}
+
+/// What the form of a [`Stop`] says about its origin.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StopKind {
+    /// No injected fault excuses it, as with an [`Inconsistent`].
+    Failure,
+    /// An error with a type or a source, as stores return them.
+    TypedError,
+    /// A panic, or an error that was made from a string.
+    #[default]
+    Text,
+}
+
+impl StopKind {
+    pub fn of(error: &(dyn Error + 'static)) -> Self {
+        // The source of an `io::Error` is not the error that it wraps, but that error's source.
+        let mut chain = iter::successors(Some(error), |error| {
+            match error.downcast_ref().and_then(io::Error::get_ref) {
+                Some(wrapped) => Some(wrapped),
+                None => (*error).source(),
+            }
+        });
+        // The types in which std and anyhow keep a string are private, but both print as a string.
+        let is_string = format!("{error:#?}") == format!("{:?}", error.to_string());
+        if chain.any(|error| error.is::<Inconsistent>()) {
+            StopKind::Failure
+        } else if is_string && error.source().is_none() {
+            StopKind::Text
+        } else {
+            StopKind::TypedError
+        }
+    }
 }
 
 /// A list of acknowledgements, without their type: the first `count` of `AckLists::runs[run]`,
@@ -280,15 +314,15 @@ fn call(fs: &Arc<dyn Fs>, closure: &mut dyn FnMut() -> Outcome) -> Result<(), St
         interposer::write_back_maps();
         result
     });
-    let (message, is_inconsistent) = match result {
-        _ if let Some(escape) = interposer::take_escape() => (escape, true),
+    let (message, kind) = match result {
+        _ if let Some(escape) = interposer::take_escape() => (escape, StopKind::Failure),
         Ok(Ok(())) => return Ok(()),
-        Ok(Err(error)) => (error.to_string(), error.is::<Inconsistent>()),
-        Err(panic) => (panic, false),
+        Ok(Err(error)) => (error.to_string(), StopKind::of(&*error)),
+        Err(panic) => (panic, StopKind::Text),
     };
     Err(Stop {
         message,
-        is_inconsistent,
+        kind,
         is_suppressed: false,
     })
 }

@@ -11,6 +11,7 @@ use afterimage_fs::Fs;
 
 use super::coverage::{self, Seen};
 use super::effort::Effort;
+use super::excuses::Excuses;
 use super::faults::{self, Fault};
 use super::known::FailureFilter;
 use super::position::Position;
@@ -19,7 +20,7 @@ use super::replay::Replay;
 use super::series::{Crash, Series};
 use super::shrink::report_of;
 use super::store::{Acked, Ended, Observer, Role, Store};
-use super::{Explore, Explored, Failure, vacuity};
+use super::{ExcusedRuns, Explore, Explored, Failure, vacuity};
 use crate::disk::{Fates, SimFs};
 use crate::explore::point::{CrashKind, Place, Point, RecoveryRun};
 use crate::explore::search::{
@@ -37,6 +38,7 @@ pub(super) struct StoreUnderTest<'a> {
     /// The faults of each `Place::step` from 1 on.
     steps: Mutex<Vec<Vec<Fault>>>,
     seen: Arc<Mutex<Seen>>,
+    excuses: Arc<Mutex<Excuses>>,
     /// The states that earlier searches have checked.
     known: Arc<Mutex<Known>>,
     /// Where the seeds of the next random search begin.
@@ -70,6 +72,7 @@ impl<'a> StoreUnderTest<'a> {
             store,
             steps: Mutex::default(),
             seen: Arc::default(),
+            excuses: Arc::default(),
             known: Arc::default(),
             next_seed: Arc::default(),
             effort: Arc::new(Effort::new()),
@@ -84,6 +87,7 @@ impl<'a> StoreUnderTest<'a> {
         StoreUnderTest {
             explore,
             seen: Arc::default(),
+            excuses: Arc::default(),
             known: Arc::default(),
             next_seed: Arc::default(),
             ..self.on(self.store)
@@ -121,6 +125,7 @@ impl<'a> StoreUnderTest<'a> {
             store,
             steps: Mutex::default(),
             seen: self.seen.clone(),
+            excuses: self.excuses.clone(),
             known: self.known.clone(),
             next_seed: self.next_seed.clone(),
             effort: self.effort.clone(),
@@ -197,6 +202,7 @@ impl<'a> StoreUnderTest<'a> {
         Explored {
             counts,
             not_covered,
+            excused: lock(&self.excuses).runs.clone(),
             failure,
         }
     }
@@ -254,6 +260,7 @@ impl<'a> StoreUnderTest<'a> {
         Explored {
             counts: Counts::default(),
             not_covered: vec![coverage::REPLAYED],
+            excused: ExcusedRuns::default(),
             failure: fails.then_some(report).or(misfit),
         }
     }
@@ -292,7 +299,8 @@ impl<'a> StoreUnderTest<'a> {
         counts: &Counts,
     ) -> Result<Option<&'static str>, Failure> {
         let seen = lock(&self.seen).clone();
-        vacuity::after_pass(self, workload, counts, &seen)
+        let excuses = lock(&self.excuses).clone();
+        vacuity::after_pass(self, workload, counts, &seen, &excuses)
     }
 
     fn check_workload(&self, workload: &ProcessRun) -> Result<(), Failure> {
@@ -310,6 +318,7 @@ impl<'a> StoreUnderTest<'a> {
         let run = ProcessRun::new(self, disk, role, faults);
         let seen = coverage::seen_in(&self.explore, role, &run);
         lock(&self.seen).extend(seen);
+        lock(&self.excuses).add(&self.explore, role, faults, &run);
         if let Some(stop) = run.failure() {
             self.filter.count(&stop.message);
         }

@@ -2,14 +2,16 @@
 //! notice when that disk loses everything.
 
 use super::coverage::Seen;
+use super::excuses::{AmbiguousStop, Excuses};
 use super::process::{self, ProcessRun};
+use super::store::StopKind;
 use super::under_test::StoreUnderTest;
 use super::{Failure, coverage};
 use crate::disk::{OpKind, OpOutcome, OpRecord, SimFs};
 use crate::explore::search::Counts;
 use crate::lines::wrapped;
 use crate::numbers::plural;
-use crate::real_io::without_real_changes;
+use crate::real_io::{RealIoError, without_real_changes};
 
 const NOT_SIMULATED: &str = "Only `afterimage_disk::std_fs` and the `Fs` that the closures are \
     given reach the simulated disk. If the store imports `std_fs` under `cfg(test)`, the test must \
@@ -45,10 +47,14 @@ pub(super) fn on_simulated_disk<T: Send>(
     if under_test.explore.allow_real_io {
         return Ok(work());
     }
-    let remedy = format!(
-        "{NOT_SIMULATED} If the store keeps no data in real files, set `Explore::allow_real_io`."
-    );
-    without_real_changes(work).map_err(|error| vacuous(&error.to_string(), &remedy))
+    without_real_changes(work).map_err(|error| {
+        let allow = "If the store keeps no data in real files, set `Explore::allow_real_io`.";
+        let remedy = match error {
+            RealIoError::Refused(_) => format!("{NOT_SIMULATED} {allow}"),
+            RealIoError::BelowListener | RealIoError::Unprotected(_) => allow.to_owned(),
+        };
+        vacuous(&error.to_string(), &remedy)
+    })
 }
 
 /// Fails if the store's files are elsewhere. A search would then report crashes that mean nothing.
@@ -76,6 +82,7 @@ pub(super) fn after_pass(
     workload: &ProcessRun,
     counts: &Counts,
     seen: &Seen,
+    excuses: &Excuses,
 ) -> Result<Option<&'static str>, Failure> {
     let (name, advice) = (under_test.recovery_name(), not_simulated(under_test));
     if counts.recoveries == 0 {
@@ -86,6 +93,9 @@ pub(super) fn after_pass(
             &format!("the {name} never touched the simulated disk"),
             &format!("It has to open the store anew, and not use one in memory. {advice}"),
         ));
+    }
+    if let Some(stop) = &excuses.ambiguous {
+        return Err(ambiguous(stop, name));
     }
     if under_test.explore.integrity {
         return Ok(Some(coverage::DURABILITY));
@@ -126,8 +136,7 @@ pub(super) fn after_pass(
         .flatten()
         .flatten()
         .chain(of_empty());
-    if seen.contains(coverage::RECOVERY_HAS_OTHER_ERROR)
-        && !all_rejections.any(|stop| stop.is_inconsistent)
+    if excuses.recovery_has_own_error && !all_rejections.any(|stop| stop.kind == StopKind::Failure)
     {
         return Err(vacuous(
             &format!("after an I/O fault, the {name} can't tell lost data from an error"),
@@ -137,6 +146,24 @@ pub(super) fn after_pass(
         ));
     }
     Ok(None)
+}
+
+fn ambiguous(stop: &AmbiguousStop, recovery_name: &str) -> Failure {
+    let name = if stop.is_recovery {
+        recovery_name
+    } else {
+        "workload"
+    };
+    let faults = Vec::from_iter(stop.faults.iter().map(ToString::to_string)).join(" ");
+    vacuous(
+        &format!(
+            "after the I/O fault `{faults}`, the {name} ends with what may be a wrong answer: {}",
+            stop.message
+        ),
+        "That message lacks the injected error, so it may be a failed assertion as well as the store's \
+         report of the fault. Return `Inconsistent` for a wrong answer, and pass the store's errors on \
+         with `?`. If the store reports a fault in this way, list the text in `Explore::fault_reports`.",
+    )
 }
 
 fn is_change(op: &OpRecord) -> bool {

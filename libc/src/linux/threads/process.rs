@@ -3,8 +3,10 @@
 use std::sync::{Arc, Mutex, OnceLock};
 use std::{io, thread};
 
-use afterimage_disk::__private::{Deed, EncodedAck, Launched, begin_run, write_back_maps};
-use afterimage_disk::explore::{Inconsistent, Outcome};
+use afterimage_disk::__private::{
+    Deed, EncodedAck, Launched, StopKind, begin_run, write_back_maps,
+};
+use afterimage_disk::explore::Outcome;
 use afterimage_disk::fs::Fs;
 use afterimage_disk::panics;
 use afterimage_disk::std_fs::{self, Disk};
@@ -51,7 +53,8 @@ pub(super) fn run(channel: Channel, program: &Program) -> ! {
     });
     baton::prepare(&launch, message.patience_ms, &message.watched);
     calls::prepare(launch.seed, launch.age_ns);
-    let closure = program(launch.acked.as_deref()).unwrap_or_else(|it| end(Some(it), true, None));
+    let closure = program(launch.acked.as_deref())
+        .unwrap_or_else(|it| end(Some(it), StopKind::Failure, None));
     let first = || {
         baton::begin();
         let _run = begin_run(|| launch.seed);
@@ -65,10 +68,10 @@ pub(super) fn run(channel: Channel, program: &Program) -> ! {
             match result {
                 Ok(Ok(())) => {
                     baton::report_blocked();
-                    end(None, false, None)
+                    end(None, StopKind::Text, None)
                 }
-                Ok(Err(error)) => end(Some(error.to_string()), error.is::<Inconsistent>(), None),
-                Err(panic) => end(Some(panic), false, None),
+                Ok(Err(error)) => end(Some(error.to_string()), StopKind::of(&*error), None),
+                Err(panic) => end(Some(panic), StopKind::Text, None),
             }
         });
     };
@@ -76,7 +79,11 @@ pub(super) fn run(channel: Channel, program: &Program) -> ! {
         let builder = thread::Builder::new().stack_size(STACK_BYTES);
         match builder.spawn_scoped(scope, first) {
             Ok(_handle) => watchdog::watch(message.patience_ms),
-            Err(error) => end(Some(format!("no thread can start: {error}")), true, None),
+            Err(error) => end(
+                Some(format!("no thread can start: {error}")),
+                StopKind::Failure,
+                None,
+            ),
         }
     })
 }
@@ -136,7 +143,7 @@ pub(super) fn ask<T: DeserializeOwned>(request: Request, bytes: &[u8]) -> io::Re
 pub(super) fn acknowledge(encode: &dyn Fn() -> Result<EncodedAck, String>) {
     let (process, ack) = (PROCESS.wait(), encode());
     baton::inside(|| {
-        let ack = ack.unwrap_or_else(|why| end(Some(why), true, None));
+        let ack = ack.unwrap_or_else(|why| end(Some(why), StopKind::Failure, None));
         baton::table().scheduler.acknowledge();
         process.tell(&Message::Ack(sender(), ack), &process.stack(true));
     });
@@ -167,23 +174,23 @@ pub(super) fn note(thread: Id, deed: Deed) {
 
 /// Must follow the reports of the waits.
 pub(super) fn halt(halt: Halt) -> ! {
-    end(None, true, Some(halt))
+    end(None, StopKind::Failure, Some(halt))
 }
 
 /// Fails the run at once, if the caller is scheduled.
 pub(in crate::linux) fn end_with(text: &str) {
     if baton::me().is_some() {
         let text = format!("{text} ({})", baton::own_name());
-        baton::inside(|| end(Some(text), true, None));
+        baton::inside(|| end(Some(text), StopKind::Failure, None));
     }
 }
 
-fn end(error: Option<String>, is_inconsistent: bool, halt: Option<Halt>) -> ! {
+fn end(error: Option<String>, error_kind: StopKind, halt: Option<Halt>) -> ! {
     let process = PROCESS.wait();
     let table = baton::table();
     let launched = Launched {
         error,
-        is_inconsistent,
+        error_kind,
         threads: table.threads(),
         cpu_ms: kernel::cpu_time_ms(),
         has_read_date: calls::has_read_date(),

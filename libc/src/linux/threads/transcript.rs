@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::OnceLock;
 
-use afterimage_disk::__private::{Caller, Deed, Launch, Launched, Report, on_behalf_of};
+use afterimage_disk::__private::{Caller, Deed, Launch, Launched, Report, StopKind, on_behalf_of};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::blocked::Blocked;
@@ -155,7 +155,13 @@ impl<'a> Transcript<'a> {
             }
         });
         let deadlock = self.blocked.deadlock(&launched);
-        launched.is_inconsistent |= deadlock.is_some();
+        if deadlock.is_some() {
+            launched.error_kind = StopKind::Failure;
+        } else if launched.error_kind == StopKind::TypedError && self.panics.first(false).is_some()
+        {
+            // The closure's error may be only the consequence of a worker's failed assertion.
+            launched.error_kind = StopKind::Text;
+        }
         let error = launched.error.or(stuck).or(deadlock);
         let caught_panic = self.panics.first(true);
         // A panic that was caught may still be the cause of an error.

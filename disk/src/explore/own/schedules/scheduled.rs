@@ -186,11 +186,11 @@ impl Store for ScheduledStore<'_> {
             };
             launched = self.launcher.run(&launch, fs.clone(), &mut take);
             launched.ages_ns = ages_ns;
-            let is_inconsistent = launched.is_inconsistent;
+            let kind = launched.error_kind;
             (launched.error.clone()).map_or(Ok(()), |message| {
                 Err(Stop {
                     message,
-                    is_inconsistent,
+                    kind,
                     is_suppressed: false,
                 })
             })

@@ -1,0 +1,73 @@
+//! The limits of the seccomp listener that keeps a test from real files.
+
+#![allow(clippy::disallowed_methods, reason = "these threads outlive a test")]
+
+use std::sync::{Mutex, OnceLock, mpsc};
+use std::{io, thread};
+
+use afterimage_disk::explore::{Explore, Explored};
+use afterimage_syscalls::seccomp::{Only, filter, install_filter, native};
+
+use super::log::{Log, Variant};
+use super::vacuous::assert_vacuous;
+use super::{verify, workload};
+
+/// A correct store, which calls `also` in its workload.
+fn explore(explore: Explore, also: impl Fn() + Sync) -> Explored {
+    explore.depth(1).run(
+        |_, acks| {
+            also();
+            workload(Variant::Correct, acks)
+        },
+        |_, acked| verify(&Log::open(Variant::Correct)?, acked),
+    )
+}
+
+fn assert_needs_allowance(cause: &str) {
+    assert_vacuous(explore(Explore::new(), || ()), cause);
+    explore(Explore::new().allow_real_io(true), || ()).assert();
+}
+
+#[test]
+fn without_a_listener_a_test_must_allow_real_files() {
+    // A filter stays with its thread.
+    let restricted = thread::spawn(|| {
+        let refusal = libc::SECCOMP_RET_ERRNO | libc::EPERM as u32;
+        let filter = filter([native((libc::SYS_seccomp, Only::Always))], refusal);
+        install_filter(&filter, /* flags */ 0).unwrap();
+        assert_needs_allowance("Linux refuses a seccomp listener (Operation not permitted");
+    });
+    restricted.join().unwrap();
+    explore(Explore::new(), || ()).assert();
+}
+
+#[test]
+fn a_test_on_a_pool_that_an_earlier_test_has_started_names_that_cause() {
+    let (wake, woken) = mpsc::channel::<()>();
+    let (woken, pool) = (Mutex::new(Some(woken)), OnceLock::new());
+    let start_pool = || {
+        let woken = woken.lock().unwrap().take().unwrap();
+        thread::spawn(move || {
+            woken.recv().unwrap();
+            assert_needs_allowance("as in a thread pool that a store was the first to use");
+        })
+    };
+    explore(Explore::new(), || _ = pool.get_or_init(start_pool)).assert();
+    explore(Explore::new(), || ()).assert();
+    wake.send(()).unwrap();
+    pool.into_inner().unwrap().join().unwrap();
+}
+
+#[test]
+#[allow(unsafe_code, reason = "std has no io_uring")]
+fn a_store_gets_no_io_uring() {
+    let set_up_ring = || {
+        // SAFETY: the kernel refuses a null pointer, so it writes nothing and opens nothing.
+        unsafe { libc::syscall(libc::SYS_io_uring_setup, 1, std::ptr::null::<u8>()) };
+        assert_eq!(
+            io::Error::last_os_error().raw_os_error(),
+            Some(libc::ENOSYS)
+        );
+    };
+    explore(Explore::new(), set_up_ring).assert();
+}
