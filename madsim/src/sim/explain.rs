@@ -20,12 +20,12 @@ const ROWS_SHOWN: usize = 4;
 /// Runs `failed` again for its source lines. `None` if it then ends in another way.
 pub(super) fn explain(
     failed: &Run,
-    run: &dyn Fn(Log) -> Run,
+    run: &dyn Fn(Log) -> Option<Run>,
     progress: &Progress,
 ) -> Option<Shrunk> {
     let mut log = Log::new(failed.log.plan.clone());
     log.stacks = Some(Stacks::default());
-    let mut shown = run(log);
+    let mut shown = run(log)?;
     if !fails_alike(&shown, failed) {
         return None;
     }
@@ -84,12 +84,14 @@ pub(super) fn explain(
     })
 }
 
-fn is_cause(log: &Log, cut: &Event, loss: &Loss, run: &dyn Fn(Log) -> Run) -> bool {
+fn is_cause(log: &Log, cut: &Event, loss: &Loss, run: &dyn Fn(Log) -> Option<Run>) -> bool {
     if !log.taken.contains(&loss.choice) {
         return false;
     }
     let others = log.taken.iter().filter(|choice| **choice != loss.choice);
-    let kept = run(Log::new(Plan::only(others)));
+    let Some(kept) = run(Log::new(Plan::only(others))) else {
+        return false;
+    };
     // Keeping an operation also keeps those that it builds on, which may be the ones that matter.
     let mut others = cut.losses.iter().filter(|it| it.choice != loss.choice);
     kept.panic.is_none() && others.all(|other| kept.log.taken.contains(&other.choice))

@@ -89,12 +89,40 @@ pub struct Report {
     /// A hash of every operation with its time, every crash, and the contents of the disks. One
     /// build gives the same digest for the same seeds, in any process.
     pub digest: u64,
+    /// The faults that were armed or given a probability, and fired in no seed.
+    pub(super) unfired: Vec<String>,
+    /// Whether a crash or a disk fault has met a node that uses its disk.
+    pub(super) has_struck: bool,
+    pub(super) excuse: Option<Excuse>,
     pub(super) allows_real_io: bool,
+}
+
+/// Why a test may pass without its faults.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Excuse {
+    Allowed,
+    /// One seed out of many need not meet every fault.
+    Replay,
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "seeds passed: {}, {}", self.seeds, self.stats)?;
+        if let Some(excuse) = self.excuse {
+            let why = match excuse {
+                Excuse::Allowed => "`allow_unfired_faults`",
+                Excuse::Replay => "a replay of one seed",
+            };
+            if !self.has_struck {
+                write!(
+                    f,
+                    "; not tested: a crash or a disk fault at a node that uses its disk ({why})"
+                )?;
+            }
+            if !self.unfired.is_empty() {
+                write!(f, "; never fired: {} ({why})", self.unfired.join(", "))?;
+            }
+        }
         if self.allows_real_io {
             f.write_str("; not tested: data in real files (`allow_real_io`)")?;
         }

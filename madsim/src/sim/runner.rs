@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
-use std::{env, mem, thread};
+use std::{env, mem};
 
-use afterimage_disk::__private::{begin_run, take_escape, without_real_changes};
+use afterimage_disk::__private::{begin_run, on_new_thread, take_escape};
 use afterimage_disk::panics::caught;
 use afterimage_disk::{parallel, rng};
 use madsim::runtime::{Builder, Runtime};
@@ -16,6 +16,7 @@ use super::explain::explain;
 use super::log::Log;
 use super::plan::{Choice, Plan};
 use super::progress::Progress;
+use super::report::Excuse;
 use super::shrink::{Shrinker, fails_alike};
 use super::{
     CURRENT, DiskConfig, Disks, Error, Failure, Plugin, Report, Shrunk, Stats, lock, replay,
@@ -133,7 +134,8 @@ impl Test {
         self
     }
 
-    /// Passes even if a fault that the test asked for fired in no seed, or no fault at all.
+    /// Passes even if a fault that the test asked for fired in no seed, or no fault at all. The
+    /// [`Report`] then says so.
     pub fn allow_unfired_faults(mut self) -> Self {
         self.allows_unfired_faults = true;
         self
@@ -173,18 +175,14 @@ impl Test {
         body: impl Fn() -> F + Sync,
     ) -> Result<Report, Error> {
         let settings = self.settings();
-        // A replay of one seed out of many need not meet every fault.
         let is_replay = is_set("MADSIM_TEST_SEED") && settings.count == 1;
         let replayed = replay::plan(is_replay);
         let plan = replayed.clone().unwrap_or_default();
         let limit = settings.time_limit.unwrap_or(self.time_limit);
         // A fresh thread for each run: std draws the keys of its hash maps once per thread.
         let run_once = |seed, log, limit| {
-            let run = || on_new_thread(|| self.simulate(&settings, seed, log, limit, &body));
-            if self.allows_real_io {
-                return Ok(run());
-            }
-            without_real_changes(run).map_err(|error| Error::RealIo {
+            let run = || self.simulate(&settings, seed, log, limit, &body);
+            on_new_thread(self.allows_real_io, run).map_err(|error| Error::RealIo {
                 seed,
                 why: error.to_string(),
             })
@@ -205,9 +203,15 @@ impl Test {
             seeds: settings.count,
             stats: Stats::default(),
             digest: 0,
+            unfired: Vec::new(),
+            has_struck: false,
+            excuse: match (self.allows_unfired_faults, is_replay) {
+                (true, _) => Some(Excuse::Allowed),
+                (false, true) => Some(Excuse::Replay),
+                (false, false) => None,
+            },
             allows_real_io: self.allows_real_io,
         };
-        let mut has_struck = false;
         let mut expected = BTreeMap::<String, bool>::new();
         let mut seeds = (0..settings.count).map(|index| settings.seed.wrapping_add(index));
         let jobs = usize::from(settings.jobs.max(1));
@@ -219,8 +223,8 @@ impl Test {
             for run in parallel::map(jobs, batch, run_seed) {
                 let (seed, run) = run?;
                 if run.panic.is_some() {
-                    let again =
-                        |log, limit| run_once(seed, log, limit).unwrap_or_else(Run::refused);
+                    // The finding outranks a repetition's change of a real file.
+                    let again = |log, limit| run_once(seed, log, limit).ok();
                     let shrink_runs = match replayed {
                         Some(_) => 0,
                         None if run.is_over_time => self.shrink_runs / 20,
@@ -229,7 +233,7 @@ impl Test {
                     let failure = self.failure(seed, run, shrink_runs, limit, &again);
                     return Err(Error::Failed(Box::new(failure)));
                 }
-                has_struck |= run.has_struck;
+                report.has_struck |= run.has_struck;
                 report.stats = report.stats.plus(run.stats);
                 report.digest = rng::hash(&[report.digest, run.log.digest()]);
                 for (fault, has_fired) in run.log.expected {
@@ -238,18 +242,17 @@ impl Test {
             }
         }
         expected.retain(|_, has_fired| !*has_fired);
-        let unfired = Vec::from_iter(expected.into_keys());
+        report.unfired = Vec::from_iter(expected.into_keys());
         if report.stats.operations == 0 {
             Err(Error::DiskUnused)
-        } else if self.allows_unfired_faults || unfired.is_empty() && (has_struck || is_replay) {
+        } else if report.excuse.is_some() {
             Ok(report)
-        } else if unfired.is_empty() {
+        } else if !report.unfired.is_empty() {
+            Err(Error::Unfired(report.unfired))
+        } else if !report.has_struck {
             Err(Error::NoFault)
-        } else if is_replay {
-            eprintln!("not fired in this seed: {}", unfired.join(", "));
-            Ok(report)
         } else {
-            Err(Error::Unfired(unfired))
+            Ok(report)
         }
     }
 
@@ -272,14 +275,15 @@ impl Test {
         settings
     }
 
-    /// `again` runs the same seed, with a limit of simulated time.
+    /// `again` runs the same seed, with a limit of simulated time. A run that has tried to change a real
+    /// file has no outcome.
     fn failure(
         &self,
         seed: u64,
         run: Run,
         shrink_runs: u32,
         limit: Duration,
-        again: &dyn Fn(Log, Duration) -> Run,
+        again: &dyn Fn(Log, Duration) -> Option<Run>,
     ) -> Failure {
         let mut failure = Failure {
             seed,
@@ -309,8 +313,9 @@ impl Test {
         let is_minimal = shrink_runs > 0 && shrinker.shrink();
         let mut best = shrinker.best;
         // The plan may name faults that the run never came to.
-        let exact = again(Log::new(Plan::only(&best.log.taken)), limit);
-        if fails_alike(&exact, &best) {
+        if let Some(exact) = again(Log::new(Plan::only(&best.log.taken)), limit)
+            && fails_alike(&exact, &best)
+        {
             best = exact;
         }
         match explain(&best, &|log| again(log, limit), &shrinker.progress) {
@@ -389,11 +394,6 @@ pub fn default_shrink_time(mut test: Test, limit: Duration) -> Test {
     test
 }
 
-fn on_new_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
-    let joined = thread::scope(|scope| scope.spawn(work).join());
-    joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-}
-
 /// Runs the test's future to its end, or to the first panic that counts.
 fn drive(runtime: &Runtime, disks: &Disks, body: impl Future<Output = ()>) -> Result<(), String> {
     let mut body = Box::pin(body);
@@ -443,18 +443,6 @@ pub(super) struct Run {
 }
 
 impl Run {
-    /// A repetition of a failing seed that has tried to change a real file. It fails in another way.
-    fn refused(error: Error) -> Run {
-        Run {
-            panic: Some(error.to_string()),
-            stats: Stats::default(),
-            log: Log::default(),
-            elapsed: Duration::ZERO,
-            is_over_time: false,
-            has_struck: false,
-        }
-    }
-
     /// The number of random faults, steps and power cuts with losses. A random cut counts once.
     pub fn faults(&self) -> usize {
         let names = self.log.taken.iter().map(|choice| match choice {

@@ -7,7 +7,7 @@ use super::progress::Progress;
 use super::runner::Run;
 
 pub(super) struct Shrinker<'a> {
-    pub run: &'a dyn Fn(Log) -> Run,
+    pub run: &'a dyn Fn(Log) -> Option<Run>,
     pub runs_left: u32,
     /// The smallest run that fails.
     pub best: Run,
@@ -59,8 +59,9 @@ impl Shrinker<'_> {
     fn attempt(&mut self, plan: Plan) {
         self.runs_left = self.runs_left.saturating_sub(1);
         self.progress.before_run(self.best.faults());
-        let run = (self.run)(Log::new(plan));
-        if fails_alike(&run, &self.best) {
+        if let Some(run) = (self.run)(Log::new(plan))
+            && fails_alike(&run, &self.best)
+        {
             self.best = run;
         }
     }

@@ -169,8 +169,93 @@ fn a_test_whose_faults_meet_no_data_is_blind() {
     let test = Test::new().seeds(2);
     assert_eq!(test.try_run(|| save_and_kill(None)), Err(Error::NoFault));
     assert_eq!(test.try_run(|| save_and_kill(Some(1))), Err(Error::NoFault));
-    test.run(|| save_and_kill(Some(0)));
-    test.allow_unfired_faults().run(|| save_and_kill(None));
+    let summary = test.run(|| save_and_kill(Some(0))).to_string();
+    assert!(!summary.contains(';'), "{summary}");
+    let allowing = test.allow_unfired_faults();
+    assert_eq!(allowing.run(|| save_and_kill(Some(0))).to_string(), summary);
+    let summary = allowing.run(|| save_and_kill(None)).to_string();
+    let exemption = format!("{NO_FAULT} (`allow_unfired_faults`)");
+    assert!(summary.ends_with(&exemption), "{summary}");
+}
+
+const NO_FAULT: &str = "; not tested: a crash or a disk fault at a node that uses its disk";
+
+/// Only seed 0 kills its node, and only there does the armed failure fire.
+async fn strikes_in_seed_0() {
+    let node = Node::new();
+    node.disk.fail(FaultKind::Eio, "unlink");
+    node.run(fs::write("file", "x")).await.unwrap();
+    if madsim::runtime::Handle::current().seed() == 0 {
+        node.run(fs::remove_file("file")).await.unwrap_err();
+        node.kill();
+    }
+}
+
+#[test]
+fn an_allowed_fault_that_never_fires_is_named() {
+    let test = Test::new().seeds(2).allow_unfired_faults();
+    let summary = test.run(strikes_in_seed_0).to_string();
+    assert!(!summary.contains(';'), "{summary}");
+    let disks = DiskConfig::new().io_errors(1e-12);
+    let summary = test.disks(disks).run(strikes_in_seed_0).to_string();
+    let exemption = "; never fired: random I/O errors (`allow_unfired_faults`)";
+    assert!(summary.ends_with(exemption), "{summary}");
+    assert!(!summary.contains(NO_FAULT), "{summary}");
+}
+
+#[test]
+fn a_replay_says_which_faults_its_seed_lacks() {
+    if std::env::var_os("MADSIM_TEST_SEED").is_some() {
+        Test::new().run(strikes_in_seed_0);
+        return;
+    }
+    let replay = |seed, count| {
+        let output = Command::new(std::env::current_exe().unwrap())
+            .args([
+                "--exact",
+                std::thread::current().name().unwrap(),
+                "--nocapture",
+            ])
+            .envs([("MADSIM_TEST_SEED", seed), ("MADSIM_TEST_NUM", count)])
+            .output()
+            .unwrap();
+        let text = String::from_utf8(output.stderr).unwrap();
+        let summary = text.lines().find(|line| line.starts_with("seeds passed"));
+        assert_eq!(summary.is_some(), output.status.success(), "{text}");
+        summary.map(str::to_owned)
+    };
+    assert!(!replay("0", "1").unwrap().contains(';'));
+    let summary = replay("1", "1").unwrap();
+    let why = "(a replay of one seed)";
+    let exemptions = format!("{NO_FAULT} {why}; never fired: the failure `eio unlink` {why}");
+    assert!(summary.ends_with(&exemptions), "{summary}");
+    assert_eq!(replay("1", "2"), None);
+}
+
+#[test]
+#[allow(clippy::disallowed_methods, reason = "it bypasses the simulated disk")]
+#[cfg(target_os = "linux")]
+fn a_finding_outranks_a_real_change_while_it_is_shrunk() {
+    let dir = tempfile::tempdir().unwrap();
+    let real = dir.path().join("real");
+    let result = Test::new().seeds(1).try_run(|| async {
+        let node = Node::new();
+        node.run(fs::write("file", "x")).await.unwrap();
+        node.kill();
+        let has_file = node
+            .disk
+            .files()
+            .get("file")
+            .is_some_and(|bytes| bytes == b"x");
+        assert!(has_file, "the file is lost");
+        // Only a repetition that keeps the file gets here.
+        std::fs::write(&real, "x").unwrap_err();
+    });
+    let failure = failure(result);
+    assert!(failure.message.contains("the file is lost"), "{failure}");
+    assert!(!failure.is_flaky && !real.exists(), "{failure}");
+    // A refused run has not passed, so it proves no cause.
+    assert_eq!(failure.shrunk.unwrap().causes, []);
 }
 
 #[test]
