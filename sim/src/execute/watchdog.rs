@@ -140,12 +140,17 @@ pub(crate) fn watched<T>(node: NodeId, function: Function, call: impl FnOnce() -
 }
 
 impl Calls {
+    /// To be called on the run's thread.
+    fn note_thread(&self) {
+        if let Ok(thread) = Path::new("/proc/thread-self").read_link() {
+            self.thread.get_or_init(|| Path::new("/proc").join(thread));
+        }
+    }
+
     /// How long the run's thread was ready but not running. `None` where the kernel does not say.
     fn waited_for_processor(&self) -> Option<Duration> {
-        let path = Path::new("/proc")
-            .join(self.thread.get()?)
-            .join("schedstat");
-        let times_ns = std::fs::read_to_string(path).ok()?;
+        // The fields are the time on a processor, the time in a run queue, and the number of turns.
+        let times_ns = std::fs::read_to_string(self.thread.get()?.join("schedstat")).ok()?;
         Some(Duration::from_nanos(
             times_ns.split(' ').nth(1)?.parse().ok()?,
         ))
@@ -192,9 +197,7 @@ fn run_within(
         let sink: TraceSink =
             Arc::new(move |offset, text| _ = text_sender.send(FromRun::Text(offset, text)));
         let run_here = || {
-            if let Ok(thread) = Path::new("/proc/thread-self").read_link() {
-                own_calls.thread.get_or_init(|| thread);
-            }
+            own_calls.note_thread();
             CALLS.set(own_calls);
             let _ambient = Ambient::of_run(own_plan.seed);
             let work = || panics::caught(|| run(&own_plan, &options, &sink));
@@ -266,6 +269,45 @@ mod tests {
                 waited.filter(|waited| !watcher.excuses(*waited)).count(),
                 counted
             );
+        }
+    }
+
+    #[test]
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "it stands in for a file of /proc"
+    )]
+    fn the_wait_is_the_second_field_of_schedstat() {
+        let dir = tempfile::tempdir().unwrap();
+        let calls = Calls::default();
+        assert_eq!(calls.waited_for_processor(), None);
+        calls.thread.set(dir.path().to_owned()).unwrap();
+        assert_eq!(calls.waited_for_processor(), None);
+        for (text, waited_ms) in [("7000000 2500000000 31\n", Some(2500)), ("7\n", None)] {
+            std::fs::write(dir.path().join("schedstat"), text).unwrap();
+            let waited = waited_ms.map(Duration::from_millis);
+            assert_eq!(calls.waited_for_processor(), waited);
+        }
+    }
+
+    /// With the guard, the run is on another thread than the one that `run_within` starts.
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn the_wait_is_that_of_the_thread_that_carries_out_the_run() {
+        fn looks_at_itself(plan: &Plan, _: &RunOptions, _: &TraceSink) -> Outcome {
+            let own = Path::new("/proc/thread-self").canonicalize().unwrap();
+            CALLS.with_borrow(|calls| {
+                assert_eq!(calls.thread.get(), Some(&own));
+                let has_file = own.join("schedstat").exists();
+                assert_eq!(calls.waited_for_processor().is_some(), has_file);
+            });
+            Outcome::empty(plan.clone(), Verdict::Pass)
+        }
+        let plan = "plan 1\nscenario raft-3".parse().expect("a plan");
+        for real_io in [RealIo::Allowed, RealIo::Refused] {
+            let options = RunOptions::default();
+            let outcome = run_fresh(looks_at_itself, &plan, options, real_io, &mut |_| {});
+            assert_eq!(outcome.unwrap().verdict, Verdict::Pass);
         }
     }
 
