@@ -292,3 +292,33 @@ fn keep_reads_the_log_of_any_campaign() {
     );
     shell.sh("rm b/x.toml; diff -r a b; afterimage regress b", 0);
 }
+
+#[test]
+fn the_report_of_a_history_has_the_gaps_of_its_text() {
+    const WRITE: &str = "0 :invoke :write 1\n0 :ok :write 1\n";
+    const READ: &str = "0 :invoke :read nil\n0 :ok :read 1\n";
+    let shell = Shell::new();
+    for (model, history, status, class) in [
+        ("register", &[WRITE, READ][..], 0, None),
+        ("register", &[WRITE, READ, WRITE], 0, Some("sampled")),
+        ("register", &[WRITE], 3, Some("blind")),
+        ("register", &[READ, WRITE], 1, None),
+        (
+            "set",
+            &["0 :invoke :add 1\n0 :ok :add 1\n"],
+            3,
+            Some("blind"),
+        ),
+        ("log", &[], 3, Some("blind")),
+    ] {
+        shell.put("h", &history.concat());
+        let line = format!("check h --model {model}");
+        let (text, report) = (shell.text(&line, status), shell.json(&line, status));
+        let gaps = report["gaps"].as_array().unwrap();
+        let classes = Vec::from_iter(gaps.iter().map(|gap| gap["class"].as_str().unwrap()));
+        assert_eq!(classes, class.as_slice(), "{text}");
+        for gap in gaps {
+            assert!(text.contains(gap["text"].as_str().unwrap()), "{text}");
+        }
+    }
+}

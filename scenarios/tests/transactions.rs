@@ -28,6 +28,7 @@ fn a_history_of_jepsen_is_checked_for_the_level_that_is_named() {
     let allowed = shell.json(&format!("{CHECK} snapshot-isolation"), 0);
     assert_eq!(allowed["anomalies"], json!([]));
     assert_eq!(allowed["acknowledged"], 3);
+    assert_eq!(allowed["gaps"], json!([]));
     let report = shell.json(&format!("{CHECK} serializable"), 1);
     assert_eq!(report["valid"], false);
     let anomaly = &report["anomalies"][0];
@@ -47,14 +48,22 @@ fn a_history_of_jepsen_is_checked_for_the_level_that_is_named() {
 #[test]
 fn each_key_with_an_append_must_be_read_afterwards() {
     let shell = Shell::new();
-    for (key, status, expected) in [
-        (":y", 0, "no read has followed 1 acknowledged write"),
-        (":z", 3, "for 1 key, such as"),
+    for (key, status, class, expected) in [
+        (
+            ":y",
+            0,
+            "sampled",
+            "no read has followed 1 acknowledged write",
+        ),
+        (":z", 3, "blind", "for 1 key, such as"),
     ] {
         let append = |kind| format!("{{:type {kind}, :value [[:append {key} 7]], :process 1}}\n");
         shell.put("h", &[SKEW, &append(":invoke"), &append(":ok")].concat());
         let output = shell.text(&format!("{CHECK} snapshot-isolation"), status);
         assert!(output.contains(expected), "{output}");
+        let gap = &shell.json(&format!("{CHECK} snapshot-isolation"), status)["gaps"][0];
+        assert_eq!(gap["class"], class);
+        assert!(output.contains(gap["text"].as_str().unwrap()), "{gap}");
     }
 }
 
@@ -65,6 +74,7 @@ fn a_history_that_proves_nothing_does_not_pass() {
         shell.put("h", text);
         let report = shell.json(&format!("{CHECK} read-committed"), 3);
         assert_eq!(report["conclusive"], false);
+        assert_eq!(report["gaps"][0]["class"], "blind");
     }
 }
 

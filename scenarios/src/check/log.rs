@@ -7,6 +7,7 @@ use afterimage_disk::numbers::plural;
 use afterimage_history::__private::LogHistory;
 use serde_json::json;
 
+use super::gap::Gap;
 use crate::cli::CheckArgs;
 use crate::error::Error;
 use crate::out::style::{GREEN, RED, YELLOW, styled};
@@ -32,9 +33,12 @@ pub fn check(args: &CheckArgs, text: &str) -> Result<Status, Error> {
         findings.push(json!({"kind": name, "text": finding.text, "at": finding.lines}));
     }
     out.flush()?;
+    let why = (verdict.why_inconclusive).filter(|_| status == Status::Unproven);
+    let gap = why.map(|why| Gap::Blind(why.to_owned()));
     let report = json!({
         "valid": status != Status::Broken,
         "conclusive": status != Status::Unproven,
+        "gaps": gap.as_slice(),
         "operations": history.operations,
         "model": "log",
         "positions": unit.plural(),

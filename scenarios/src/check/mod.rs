@@ -1,6 +1,7 @@
 //! `afterimage check`: reads a history of client operations, and reports whether it is
 //! linearizable. The algorithm is in `afterimage_history`, the format in `docs/histories.md`.
 
+mod gap;
 mod log;
 mod transactions;
 mod unread;
@@ -18,6 +19,7 @@ use afterimage_history::{
 };
 use serde::Serialize;
 
+use self::gap::Gap;
 use self::unread::UnreadWrites;
 use crate::cli::CheckArgs;
 use crate::clock::Stopwatch;
@@ -62,7 +64,8 @@ pub fn check(args: &CheckArgs) -> Result<Status, Error> {
 
     let operations = history.operations.len() as u64;
     let unread = UnreadWrites::of_operations(&history.operations, args.strict_cas);
-    let conclusive = failure.is_some() || !unread.is_blind();
+    let gap = unread.gap().filter(|_| failure.is_none());
+    let conclusive = !gap.as_ref().is_some_and(Gap::is_blind);
     let verdict = match failure {
         None if !conclusive => styled(YELLOW, "not proved"),
         None => styled(GREEN, "linearizable"),
@@ -75,13 +78,14 @@ pub fn check(args: &CheckArgs) -> Result<Status, Error> {
         print(&mut out, &input, explanation)?;
     }
     print_skipped(&mut out, &input)?;
-    if let Some(row) = unread.row().filter(|_| failure.is_none() && operations > 0) {
-        writeln!(out, "{row}")?;
+    if let Some(gap) = gap.as_ref().filter(|_| operations > 0) {
+        writeln!(out, "{gap}")?;
     }
     out.flush()?;
     let json_report = JsonReport {
         linearizable: failure.is_none(),
         conclusive,
+        gaps: gap.as_slice(),
         operations,
         wall_s: json::seconds(wall),
         model: model.name(),
@@ -126,9 +130,14 @@ fn check_collection(args: &CheckArgs, kind: Collection) -> Result<Status, Error>
     if let Some((position, element)) = lost.or(unexpected).and_then(|all| all.first()) {
         writeln!(out, "  first     {unit} {position}: {}", safe_line(element))?;
     }
+    let gap = match found.verdict {
+        CollectionVerdict::Inconclusive(why) => Some(Gap::Blind(why.to_owned())),
+        _ => None,
+    };
     let report = serde_json::json!({
         "valid": status != Status::Broken,
         "conclusive": status != Status::Unproven,
+        "gaps": gap.as_slice(),
         "operations": history.operations,
         "model": kind.name(),
         "positions": unit.plural(),
@@ -146,6 +155,7 @@ struct JsonReport<'a> {
     linearizable: bool,
     /// False if a system that loses all writes of a key would pass.
     conclusive: bool,
+    gaps: &'a [Gap],
     /// The number of invocations.
     operations: u64,
     wall_s: f64,

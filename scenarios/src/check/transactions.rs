@@ -7,6 +7,7 @@ use afterimage_disk::__private::safe_line;
 use afterimage_disk::numbers::{plural, seconds};
 use afterimage_history::__private::{Isolation, IsolationVerdict, TransactionHistory};
 
+use super::gap::Gap;
 use super::unread::UnreadWrites;
 use crate::cli::CheckArgs;
 use crate::clock::Stopwatch;
@@ -24,8 +25,12 @@ pub fn check(args: &CheckArgs, text: &str, level: Isolation) -> Result<Status, E
     let wall = clock.elapsed();
     let appends = history.acknowledged_appends();
     let unread = UnreadWrites::new(appends.map(|(key, is_read)| (Some(key), is_read)));
+    let gap = match verdict.why_inconclusive() {
+        Some(why) => Some(Gap::Blind(why.to_owned())),
+        None => unread.gap().filter(|_| verdict == IsolationVerdict::Holds),
+    };
     let (status, result, anomalies) = match &verdict {
-        IsolationVerdict::Holds if !unread.is_blind() => (
+        IsolationVerdict::Holds if !gap.as_ref().is_some_and(Gap::is_blind) => (
             Status::Ok,
             styled(GREEN, &format!("{level} holds")),
             &[][..],
@@ -44,11 +49,8 @@ pub fn check(args: &CheckArgs, text: &str, level: Isolation) -> Result<Status, E
         history.acknowledged(),
         seconds(wall)
     )?;
-    if let Some(why) = verdict.why_inconclusive() {
-        writeln!(out, "  note      {why}")?;
-    }
-    if let Some(row) = unread.row().filter(|_| verdict == IsolationVerdict::Holds) {
-        writeln!(out, "{row}")?;
+    if let Some(gap) = &gap {
+        writeln!(out, "{gap}")?;
     }
     if let Some((shortest, others)) = anomalies.split_first() {
         for line in shortest.lines(history.unit) {
@@ -63,6 +65,7 @@ pub fn check(args: &CheckArgs, text: &str, level: Isolation) -> Result<Status, E
     let report = serde_json::json!({
         "valid": status != Status::Broken,
         "conclusive": status != Status::Unproven,
+        "gaps": gap.as_slice(),
         "operations": history.invocations(),
         "acknowledged": history.acknowledged(),
         "wall_s": json::seconds(wall),

@@ -6,6 +6,8 @@ use afterimage_disk::__private::safe_line;
 use afterimage_disk::numbers::plural;
 use afterimage_history::{Call, Done, Operation};
 
+use super::gap::Gap;
+
 pub struct UnreadWrites<'a> {
     /// How many acknowledged writes no read of their key has followed.
     count: u64,
@@ -46,13 +48,8 @@ impl<'a> UnreadWrites<'a> {
         }))
     }
 
-    /// Whether a system that loses all writes of some key would pass the history.
-    pub fn is_blind(&self) -> bool {
-        self.keys.is_empty() || self.keys.values().any(|is_read| !is_read)
-    }
-
-    /// The row of the report for a history without a failure.
-    pub fn row(&self) -> Option<String> {
+    /// It is blind if a system that loses all writes of some key would pass the history.
+    pub fn gap(&self) -> Option<Gap> {
         const NO_READ: &str = "no read succeeded after a write, so a lost write would not show; end the history with reads";
         let unread = Vec::from_iter(self.keys.iter().filter(|(_, is_read)| !**is_read));
         let why = match unread.first() {
@@ -67,9 +64,9 @@ impl<'a> UnreadWrites<'a> {
             None => {
                 let writes = plural(self.count, "acknowledged write");
                 return (self.count > 0)
-                    .then(|| format!("  sampled   no read has followed {writes}"));
+                    .then(|| Gap::Sampled(format!("no read has followed {writes}")));
             }
         };
-        Some(format!("  blind     {why}"))
+        Some(Gap::Blind(why))
     }
 }
