@@ -197,6 +197,26 @@ fn a_rotation_is_called_data_loss_only_if_it_loses_data() {
     }
 }
 
+/// ZODB packs its file in this way.
+#[test]
+fn the_missing_sync_of_a_new_version_is_in_the_fix_of_its_rewrite_or_a_finding() {
+    require!(recorder());
+    let shell = shell();
+    let pack = "echo 2 > f.pack; mv f f.old; mv f.pack f";
+    let report = |read: &str| {
+        let check = format!("#!/bin/sh\ncd \"$1\"; case $({read}) in 1|2) ;; *) exit 1; esac");
+        shell.script("valid", &check);
+        let options = "--jobs 1 --level 1 --profile ext4 --copy f --check ./valid";
+        let (text, _) = failure(&shell, &format!("{options} -- sh -ec '{pack}'"));
+        Vec::from_iter(text.split_whitespace()).join(" ")
+    };
+    let fix = "fix: write a temporary file beside f, fsync it, rename it";
+    assert_has(&report("cat f"), &["1 finding on", fix, "= verified: "]);
+    // For a reader that falls back to the old version, only the sync is missing.
+    let fix = "fix: fsync f.pack after the write";
+    assert_has(&report("cat f || cat f.old"), &["1 finding on", fix]);
+}
+
 #[test]
 fn an_update_in_two_steps_does_not_hide_that_its_last_step_is_unsynced() {
     require!(recorder());
