@@ -18,6 +18,7 @@ mod long_plans;
 mod machine;
 mod outputs;
 mod own_crashes;
+mod own_protocol;
 mod page;
 mod programs;
 mod replay_into;

@@ -105,6 +105,9 @@ pub fn print(
     for (name, text) in report.rows_of_programs() {
         row(name, &safe_line(&text))?;
     }
+    if let Some(what) = afterimage_sim::__private::exemption_of_protocol() {
+        row("untested", what)?;
+    }
     if stats {
         print_stats(&mut row, totals)?;
     }
@@ -142,9 +145,6 @@ fn print_stats(
         if !causes.is_empty() {
             row(name, &counts(causes, |_| true))?;
         }
-    }
-    if let Some(what) = afterimage_sim::__private::exemption_of_protocol() {
-        row("untested", what)?;
     }
     row("faults", &counts(&totals.faults, |_| true))?;
     if totals.programs.is_some() {
