@@ -17,6 +17,7 @@ use libc::{AT_EMPTY_PATH, c_int, c_long};
 
 use crate::lock;
 use crate::seccomp::Only;
+use crate::tracee::filter::OPEN_CHANGES;
 use crate::tracee::{Call, Caller, HERE, in_modern_form};
 
 /// The calls that look up a path.
@@ -38,12 +39,24 @@ pub(crate) const LOOKUPS: &[(c_long, Only)] = &[
     (libc::SYS_access, Only::Always),
 ];
 
+/// Whether the call looks up a path, and can change nothing.
+pub(crate) fn is_mere_lookup(call: Call) -> bool {
+    let Call { number, args } = in_modern_form(call);
+    match number {
+        libc::SYS_openat => args[2] as c_int & OPEN_CHANGES == 0,
+        _ => LOOKUPS.iter().any(|(lookup, _)| *lookup == number),
+    }
+}
+
 #[derive(Debug, Default)]
 pub struct Inputs(Mutex<Seen>);
 
 #[derive(Debug, Default)]
 struct Seen {
     paths: BTreeMap<PathBuf, Input>,
+    /// The lookups that are in `paths`, as they were spelled, and whether they may list. Each check
+    /// repeats them, and bytes compare much faster than paths.
+    noted: BTreeSet<(OsString, bool)>,
     /// The paths that checks have written, without symbolic links.
     written: BTreeSet<PathBuf>,
     /// The thread of the last call, unless that call may have started another program.
@@ -140,6 +153,11 @@ impl Inputs {
 
 impl Seen {
     fn add(&mut self, path: PathBuf, may_list: bool, own: &[PathBuf]) {
+        let lookup = (path.into_os_string(), may_list);
+        if self.noted.contains(&lookup) {
+            return;
+        }
+        let path = PathBuf::from(&lookup.0);
         let is_of_kernel = ["/proc", "/sys", "/dev"]
             .iter()
             .any(|dir| path.starts_with(dir))
@@ -156,6 +174,10 @@ impl Seen {
             let entries = fs::read_dir(&path).ok();
             input.names =
                 entries.map(|entries| entries.flatten().map(|entry| entry.file_name()).collect());
+        }
+        // A directory that can't be listed now may be readable later.
+        if !may_list || input.version != Version::Other || input.names.is_some() {
+            self.noted.insert(lookup);
         }
     }
 }

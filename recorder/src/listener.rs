@@ -108,10 +108,13 @@ impl Listener {
         }
         let answer = move |held: &seccomp_notif| {
             see(held);
-            if BLINDING.contains(&(held.data.arch, held.data.nr as u32)) {
+            let caller = Caller::new(held.pid);
+            let result =
+                Call::held(held).and_then(|call| outside.answer(&caller, call, &read_link));
+            if result.is_none() && BLINDING.contains(&(held.data.arch, held.data.nr as u32)) {
                 outside.set_blind();
             }
-            outside.answer(&Caller::new(held.pid), Call::held(held)?, &read_link)
+            result
         };
         let receive_and_listen = move || {
             wait(&mut [PollFd::new(&ours, PollFlags::IN)])?;
@@ -192,11 +195,14 @@ fn contacts() -> impl Iterator<Item = Hold> {
 }
 
 fn holds_of_job(sandbox: &Sandbox) -> Vec<Hold> {
-    let lookups = LOOKUPS.iter().filter(|_| sandbox.inputs.is_some());
+    let lookups = LOOKUPS
+        .iter()
+        .filter(|_| sandbox.followed_inputs().is_some());
     let opens = ALWAYS
         .iter()
         .chain(OPENS)
         .chain(lookups)
+        .chain(&[(libc::SYS_io_uring_setup, Only::Always)])
         .copied()
         .map(native);
     opens.chain(other_changes()).chain(contacts()).collect()

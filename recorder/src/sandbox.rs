@@ -27,7 +27,7 @@ use std::{fmt, io};
 use rustix::fs::{Access, access};
 
 use crate::home::{RealHome, UserPlaces};
-use crate::inputs::Inputs;
+use crate::inputs::{Inputs, is_mere_lookup};
 use crate::originals::named;
 use crate::scratch::access::{Right, admit_all, follow_switch};
 use crate::scratch::{ScratchDir, mode_for_copies, remove_entry};
@@ -75,6 +75,8 @@ pub struct SandboxOptions {
     pub has_home: bool,
     /// Collects the real paths that the commands look up.
     pub inputs: Option<Arc<Inputs>>,
+    /// No checkpoint has the verdicts of these commands, so `inputs` gets only what they write.
+    pub ignores_lookups: bool,
     /// The check is a closure, which has the `$TMPDIR` of this process.
     pub is_in_process: bool,
 }
@@ -157,7 +159,8 @@ pub struct Sandbox {
     writable: Vec<PathBuf>,
     /// Those of them that belong to the test, also as they were named.
     own: Vec<PathBuf>,
-    pub inputs: Option<Arc<Inputs>>,
+    inputs: Option<Arc<Inputs>>,
+    ignores_lookups: bool,
     /// The commands' `$TMPDIR`.
     tmpdir: ScratchDir,
     shared: SharedTemp,
@@ -251,6 +254,7 @@ impl SandboxOptions {
             writable,
             own: own_dirs,
             inputs: self.inputs.clone(),
+            ignores_lookups: self.ignores_lookups,
             tmpdir,
             shared,
             user: (!self.has_home).then_some(user),
@@ -266,6 +270,11 @@ impl SandboxOptions {
 impl Sandbox {
     pub fn rules(&self) -> &Rules {
         &self.rules
+    }
+
+    /// What collects the commands' lookups, if they are followed.
+    pub fn followed_inputs(&self) -> Option<&Inputs> {
+        self.inputs.as_deref().filter(|_| !self.ignores_lookups)
     }
 
     pub fn tmpdir(&self) -> &Path {
@@ -310,8 +319,16 @@ impl Sandbox {
 
     /// The result of a call that must not run. An error is its negated number.
     pub fn answer(&self, caller: &Caller, call: Call) -> Option<i64> {
-        if let Some(inputs) = &self.inputs {
+        // No filter sees the requests of a ring. Programs fall back, as on a kernel without io_uring.
+        if call.number == libc::SYS_io_uring_setup {
+            return Some(-i64::from(libc::ENOSYS));
+        }
+        if let Some(inputs) = self.followed_inputs() {
             inputs.note_call(caller, call, &self.own);
+            // Nearly all calls end here: a small program looks up dozens of paths when it starts.
+            if is_mere_lookup(call) {
+                return None;
+            }
         }
         for dir in &self.own {
             let is_tmpdir = dir.file_name() == self.tmpdir().file_name();

@@ -2,7 +2,7 @@
 //! open files, its memory and its working directory.
 
 use std::cell::Cell;
-use std::ffi::OsString;
+use std::ffi::{CStr, OsString};
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read};
 use std::ops::Range;
@@ -154,17 +154,18 @@ impl Caller {
     }
 
     pub fn string(&self, mut at: u64) -> Option<PathBuf> {
-        let mut bytes = Vec::new();
+        let (mut bytes, mut buffer) = (Vec::new(), [0; 256]);
         while bytes.len() < libc::PATH_MAX as usize {
             // The next page may not be mapped.
-            let mut piece = vec![0; (PAGE - at % PAGE).min(256) as usize];
-            self.read(at, &mut piece)?;
-            at += piece.len() as u64;
-            let end = piece.iter().position(|byte| *byte == 0);
-            bytes.extend_from_slice(&piece[..end.unwrap_or(piece.len())]);
-            if end.is_some() {
+            let len = buffer.len().min((PAGE - at % PAGE) as usize);
+            let piece = &mut buffer[..len];
+            self.read(at, piece)?;
+            at += len as u64;
+            if let Ok(end) = CStr::from_bytes_until_nul(piece) {
+                bytes.extend_from_slice(end.to_bytes());
                 return Some(OsString::from_vec(bytes).into());
             }
+            bytes.extend_from_slice(piece);
         }
         None
     }

@@ -215,7 +215,12 @@ impl Jobs {
         let base = view.map(|view| &*view.place.base);
         let own = [Some(&*self.scratch), base, recorder.dir];
         let own = Vec::from_iter(own.into_iter().flatten());
-        self.sandbox.sandbox(&own).map_err(io::Error::other)
+        let options = SandboxOptions {
+            // Recorded runs are for later saves and second crashes, which a resumed search repeats.
+            ignores_lookups: recorder.dir.is_some(),
+            ..self.sandbox.clone()
+        };
+        options.sandbox(&own).map_err(io::Error::other)
     }
 
     pub fn has_namespaces(&self) -> bool {

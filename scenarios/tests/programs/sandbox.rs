@@ -96,6 +96,44 @@ fn calls_that_no_shell_makes_are_refused_too() {
     }
 }
 
+/// Appends a line to the given file: the error of an `io_uring_setup` with a null pointer.
+const SET_UP_RING: &str = "import ctypes, errno, sys
+ctypes.CDLL(None, use_errno=True).syscall(425, 1, None)
+print(errno.errorcode[ctypes.get_errno()], file=open(sys.argv[1], 'a'))
+";
+
+#[test]
+fn no_run_in_the_sandbox_gets_io_uring() {
+    require!(recorder());
+    require!(program("python3"));
+    let shell = Shell::new();
+    shell.script("ring.py", SET_UP_RING);
+    let ring = format!("python3 -IS {0}/ring.py {0}/errors", shell.path().display());
+    shell.script(
+        "ring-check",
+        &format!("#!/bin/sh\n{ring}; ./check \"$@\"\n"),
+    );
+    let errors_of = |arguments: &str| {
+        shell.script("errors", "");
+        let line = format!("afterimage test --level 1 --allow-write errors {arguments}");
+        shell.run_expecting(&line, 0);
+        let errors = std::fs::read_to_string(shell.path().join("errors")).unwrap();
+        Vec::from_iter(errors.lines().map(str::to_owned))
+    };
+    let all_refused =
+        |errors: &[String]| !errors.is_empty() && errors.iter().all(|error| error == "ENOSYS");
+    let checked = "--check ./ring-check -- ./save sync sync";
+    let of_checks = errors_of(checked);
+    assert!(all_refused(&of_checks), "{of_checks:?}");
+    for recorder in recorders() {
+        let program = format!("sh -ec '{ring}; echo > t; sync t; mv t check'");
+        let faults = format!("--recorder {recorder} --faults fsync --copy check -- {program}");
+        // The first one is of the recorded run, which has no sandbox.
+        let of_runs = errors_of(&faults);
+        assert!(all_refused(&of_runs[1..]), "{recorder}: {of_runs:?}");
+    }
+}
+
 #[test]
 fn each_kind_of_check_is_confined_unless_the_user_permits_the_change() {
     require!(recorder());
