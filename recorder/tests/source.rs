@@ -10,7 +10,7 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use afterimage_prerequisites::require;
+use afterimage_prerequisites::{children, require};
 use afterimage_recorder::recording::Frame;
 use afterimage_recorder::source::{Sampler, user_frame};
 use tempfile::TempDir;
@@ -119,7 +119,7 @@ fn a_process_may_start_another_program() {
     let sampler = Sampler::new(Path::new("/nowhere"));
     let fifo = first.fifo();
     let mut blocked = Blocked::start(
-        Command::new(first.path())
+        children::command(first.path())
             .args(["exec", fifo.to_str().unwrap()])
             .arg(second.path())
             .args(["direct", second.fifo().to_str().unwrap()]),
@@ -180,7 +180,7 @@ impl Program {
     }
 
     fn block(&self, case: &str) -> Blocked {
-        Blocked::start(Command::new(self.path()).arg(case).arg(self.fifo()))
+        Blocked::start(children::command(self.path()).arg(case).arg(self.fifo()))
     }
 
     /// Runs a case until it blocks, and compares its frames with the marks in its source.

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::Arc;
 
 use afterimage_engine::fs::OsReadOnly;
@@ -87,7 +87,7 @@ fn run_child(dir: &Path, round: u64, disk: Option<&Disk>, promises: &mut Promise
     let bytes_max = if round.is_multiple_of(4) { 40 } else { 6000 };
     let kill_after_bytes = draw(round) % bytes_max;
     let exe = std::env::current_exe().expect("this program");
-    let mut child = Command::new(exe)
+    let mut child = afterimage_prerequisites::children::command(exe)
         .args(["child".as_ref(), dir.as_os_str()])
         .arg(round.to_string())
         .stdin(Stdio::null())

@@ -1,17 +1,17 @@
 //! The choice of the recorder's back end, and its diagnostics.
 
-use std::process::{Command, Output};
+use std::process::Output;
 
-use afterimage_prerequisites::require;
+use afterimage_prerequisites::{children, require};
 
 use crate::machine::{fuse, ptrace};
 
 fn test(variables: &[(&str, &str)], options: &[&str]) -> (Output, String) {
     let dir = tempfile::tempdir().unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_afterimage"));
+    let mut command = children::command(env!("CARGO_BIN_EXE_afterimage"));
     command.current_dir(&dir).envs(variables.iter().copied());
     command
-        .args(["test", "--jobs=1"])
+        .args(["test", "--jobs=1", "--time=30m"])
         .args(options)
         .args(["touch", "a"]);
     let output = command.output().unwrap();

@@ -1,9 +1,9 @@
 //! A directory with two scripts, in which the tests of programs run the command line.
 
 use std::path::Path;
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
 
-use afterimage_prerequisites::write_script;
+use afterimage_prerequisites::{children, write_script};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -36,6 +36,15 @@ pub fn recorders() -> impl Iterator<Item = &'static str> {
     fuse.into_iter().chain(ptrace().is_ok().then_some("ptrace"))
 }
 
+/// Gives a search the time to end on a busy machine, unless the test is about its time.
+fn without_haste(line: &str) -> String {
+    if line.contains("--time") {
+        return line.to_owned();
+    }
+    line.replacen("afterimage test ", "afterimage test --time 30m ", 1)
+        .replacen("afterimage explore ", "afterimage explore --time 30m ", 1)
+}
+
 pub struct Shell(TempDir);
 
 impl Shell {
@@ -57,8 +66,8 @@ impl Shell {
     /// Runs `line` with `sh` in this directory. `afterimage` in it is the binary under test.
     pub fn run(&self, line: &str) -> Output {
         let tool = env!("CARGO_BIN_EXE_afterimage");
-        let line = line.replacen("afterimage", &format!("'{tool}'"), 1);
-        Command::new("sh")
+        let line = without_haste(line).replacen("afterimage", &format!("'{tool}'"), 1);
+        children::command("sh")
             .args(["-c", &line])
             .current_dir(self.path())
             .env_remove("CARGO") // Otherwise its reports would suggest cargo commands.
