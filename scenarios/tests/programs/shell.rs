@@ -71,6 +71,7 @@ impl Shell {
             .args(["-c", &line])
             .current_dir(self.path())
             .env_remove("CARGO") // Otherwise its reports would suggest cargo commands.
+            .env_remove(crate::shell::LIBRARY_PATH)
             .env("XDG_STATE_HOME", self.path().join("state"))
             .stdin(Stdio::null())
             .output()

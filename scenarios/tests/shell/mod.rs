@@ -9,6 +9,10 @@ use afterimage_prerequisites::children;
 use serde_json::Value;
 use tempfile::TempDir;
 
+/// Cargo lists many directories here. Each program that a check starts would search them all, and
+/// the sandbox holds up each of those lookups.
+pub const LIBRARY_PATH: &str = "LD_LIBRARY_PATH";
+
 /// A temporary working directory, so that each test has its own `target/afterimage`.
 pub struct Shell(TempDir);
 
@@ -44,6 +48,7 @@ impl Shell {
         command
             .args(line.split_whitespace())
             .env("CARGO", "cargo") // so the commands that it prints begin with `cargo sim`
+            .env_remove(LIBRARY_PATH)
             .env("XDG_STATE_HOME", self.path("state"))
             .env("XDG_CACHE_HOME", self.path("cache"))
             .current_dir(self.0.path())
@@ -63,6 +68,7 @@ impl Shell {
             .env("PATH", path)
             .env("CARGO", "cargo");
         command
+            .env_remove(LIBRARY_PATH)
             .env("XDG_STATE_HOME", self.path("state"))
             .env("XDG_CACHE_HOME", self.path("cache"))
             .current_dir(self.0.path());
