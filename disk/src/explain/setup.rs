@@ -5,7 +5,11 @@
 //! acknowledgement. Its last event is the *commit*. While nothing is acknowledged, a failure is
 //! suppressed if the crash comes during the setup or loses a part of it. The exception is a commit
 //! that publishes a file by a rename or a link: once that persists, the file must be whole.
+//!
+//! A suppressed failure decides nothing if it may hide damage: the file that the check waits for is half
+//! made, or one of the initial files has changed, as in a migration.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::crash::{Crash, FailedState};
@@ -18,23 +22,24 @@ pub(super) struct Setup {
     /// The number of its events.
     end: usize,
     initial_image: u64,
+    initial_files: Files,
     /// `None` if an acknowledgement ended the setup.
     commit: Option<Commit>,
 }
 
+type Files = BTreeMap<String, Kind>;
+
 struct Commit {
     path: Arc<str>,
-    /// What was at that path before the program started.
-    initial: Option<Kind>,
     publishes: bool,
 }
 
 /// Why a failure does not count.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Suppression {
-    /// The file that the check waits for is as it was at the start.
+    /// The initial files, and the file that the check waits for, are as they were at the start.
     Unchanged,
-    /// It is half made. That may be a bug, so the search is incomplete.
+    /// One of them is half made, changed or gone. That may be a bug, so the search is incomplete.
     Undecided,
 }
 
@@ -44,7 +49,6 @@ impl Setup {
         let commit = is_committed.then(|| {
             let (op, path) = (events.op(end - 1), events.step(end - 1).path.clone());
             Commit {
-                initial: kind_at(initial, &path),
                 publishes: matches!(
                     op,
                     Op::Rename { .. } | Op::Exchange { .. } | Op::Link { .. }
@@ -55,6 +59,7 @@ impl Setup {
         Setup {
             end,
             initial_image: initial.image_hash(),
+            initial_files: files_of(initial),
             commit,
         }
     }
@@ -75,20 +80,25 @@ impl Setup {
         if is_after && moment.predictor().image(&with_setup) == state.image {
             return None;
         }
-        match &self.commit {
-            _ if state.image == self.initial_image => Some(Suppression::Unchanged),
-            Some(commit) if kind_at(&moment.crashed(crash), &commit.path) == commit.initial => {
-                Some(Suppression::Unchanged)
-            }
-            Some(commit) if is_after && commit.publishes => None,
-            _ => Some(Suppression::Undecided),
+        if state.image == self.initial_image {
+            return Some(Suppression::Unchanged);
+        }
+        let Some(commit) = &self.commit else {
+            return Some(Suppression::Undecided);
+        };
+        let files = files_of(&moment.crashed(crash));
+        let is_as_at_start = |path: &str| files.get(path) == self.initial_files.get(path);
+        if !is_as_at_start(&commit.path) {
+            (!is_after || !commit.publishes).then_some(Suppression::Undecided)
+        } else if self.initial_files.keys().all(|path| is_as_at_start(path)) {
+            Some(Suppression::Unchanged)
+        } else {
+            Some(Suppression::Undecided)
         }
     }
 }
 
-fn kind_at(disk: &SimFs, path: &str) -> Option<Kind> {
-    let mut entries = disk.entries().into_iter();
-    entries
-        .find(|entry| entry.path == path)
-        .map(|entry| entry.kind)
+fn files_of(disk: &SimFs) -> Files {
+    let entries = disk.entries().into_iter();
+    entries.map(|entry| (entry.path, entry.kind)).collect()
 }
