@@ -96,8 +96,7 @@ fn stores_are_found_after_mprotect_mremap_truncation_and_munmap() {
     assert_as_kernel(change_maps_between_calls);
 }
 
-#[test]
-fn stores_are_found_without_the_kernels_dirty_bits() {
+fn take_dirty_bits_away() {
     // SAFETY: the kernel copies the filter, which fails each `ioctl` of this thread.
     unsafe {
         let mut steps = [
@@ -118,6 +117,44 @@ fn stores_are_found_without_the_kernels_dirty_bits() {
             0
         );
     }
+}
+
+#[test]
+fn without_dirty_bits_a_retry_with_the_same_bytes_is_no_loss_and_no_pass() {
+    take_dirty_bits_away();
+    let (mount, path) = (mount("/sim"), Path::new("/sim/a"));
+    for (fails, second_byte) in [(true, 7), (true, 8), (false, 7)] {
+        let disk = SimFs::with_profile(1, Profile::EXT4_ORDERED);
+        let is_unseen = fails && second_byte == 7;
+        on(&disk, || {
+            let map = Map::new(&create(path), RW, MAP_SHARED);
+            if fails {
+                disk.arm_fail(FailTrigger {
+                    pattern: "sync".parse().unwrap(),
+                    nth: 1,
+                    fault: FaultKind::Eio,
+                });
+            }
+            assert_eq!(map.store(0, 7).sync(0, map.len, MS_SYNC), !fails);
+            assert!(map.store(1, 7).sync(1, PAGE, MS_SYNC));
+            assert_eq!(
+                map.store(0, second_byte).sync(0, map.len, MS_SYNC),
+                !is_unseen
+            );
+        });
+        let escapes = mount.take_escapes().concat();
+        assert_eq!(
+            escapes.contains("after a failed sync"),
+            is_unseen,
+            "{escapes}"
+        );
+        assert!(is_unseen || disk.durable_files()["a"][0] == second_byte);
+    }
+}
+
+#[test]
+fn stores_are_found_without_the_kernels_dirty_bits() {
+    take_dirty_bits_away();
     assert_as_kernel(change_maps_between_calls);
     assert!(bytes_moved(0).iter().all(|bytes| *bytes < 1 << 20));
 }

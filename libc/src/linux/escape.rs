@@ -22,6 +22,7 @@ pub(super) enum Escape {
     NoNode,
     Unmounted,
     RealWrite,
+    UnwatchedStores,
     Unsupported(String),
 }
 
@@ -112,6 +113,11 @@ impl Escape {
             }
             Escape::RealWrite => "a node writes to the real disk, where no crash loses anything. \
                 Move the file below the mount, or exempt it with `Mount::allow_real`"
+                .into(),
+            Escape::UnwatchedStores => "mapped pages are synced again after a failed sync, and it can't \
+                be seen whether they were stored again, so this says nothing about the store. Keep the \
+                map until the sync, and run on Linux 6.7 or later where `userfaultfd` is permitted. Or \
+                inject no errors into syncs"
                 .into(),
             Escape::Unsupported(what) => {
                 format!("the simulated disk does not support {what}. Avoid it, or {RECORD}")

@@ -37,11 +37,11 @@ pub(super) fn carry_out(call: &Call, fd: c_int, open: &Arc<Description>) -> Answ
         SYS_lseek => return seek(call, open),
         SYS_getdents64 => return lock(&open.listing).read(call, open),
         SYS_fsync | SYS_fdatasync => {
-            lock(&open.process().mirrors).take_error(open.inode)?;
-            match call.number() {
-                SYS_fsync => file.sync_all()?,
-                _ => file.sync_data()?,
-            }
+            let sync = || match call.number() {
+                SYS_fsync => file.sync_all(),
+                _ => file.sync_data(),
+            };
+            maps::syncing(open.process(), open.inode, &maps::WHOLE_FILE, sync)?;
         }
         SYS_ftruncate => maps::resizing(open, file.set_len(call.offset(1)?))?,
         SYS_fallocate if call.offset(3)? == 0 => return errno(EINVAL),
@@ -129,8 +129,10 @@ fn write(call: &Call, open: &Description, offset: Option<u64>, flags: c_int) -> 
     };
     lock(&process.mirrors).write(open.inode, &bytes[..len], start)?;
     if let Some((mode, file)) = sync.zip(raw::contents(&open.file)) {
-        lock(&process.mirrors).take_error(open.inode)?;
-        file.sync_pages(mode, start..start + len as u64)?;
+        let written = start..start + len as u64;
+        maps::syncing(process, open.inode, &written, || {
+            file.sync_pages(mode, written.clone())
+        })?;
     }
     Ok(len)
 }

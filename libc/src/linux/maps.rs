@@ -112,12 +112,35 @@ impl Mirrors {
     pub fn len(&self, inode: u64) -> Option<u64> {
         Some(self.0.get(&inode)?.real.metadata().ok()?.len())
     }
+}
 
-    /// Must precede a sync. Fails once after a store could not be written back.
-    pub fn take_error(&mut self, inode: u64) -> Answer<()> {
-        let error = self.0.get_mut(&inode).and_then(|it| it.error.take());
-        error.map_or(Ok(()), errno)
+/// The bytes of a sync that has no range.
+pub(super) const WHOLE_FILE: Range<u64> = 0..u64::MAX;
+
+/// Syncs these bytes of a file with `sync`. Fails once after a store could not be written back.
+pub(super) fn syncing(
+    process: &ProcessState,
+    inode: u64,
+    bytes: &Range<u64>,
+    sync: impl FnOnce() -> io::Result<()>,
+) -> Answer<()> {
+    let error = match lock(&process.mirrors).0.get_mut(&inode) {
+        Some(Mirror {
+            watch: Some(watch), ..
+        }) if watch.is_unwatched(bytes) => {
+            return Err(Escape::UnwatchedStores.into());
+        }
+        mirror => mirror.and_then(|mirror| mirror.error.take()),
+    };
+    // Without the lock, because a scheduler may run other threads during a sync.
+    let result = error.map_or_else(|| Ok(sync()?), errno);
+    if let Some(Mirror {
+        watch: Some(watch), ..
+    }) = lock(&process.mirrors).0.get_mut(&inode)
+    {
+        watch.note_sync(bytes, result.is_err());
     }
+    result
 }
 
 /// Passes on the result of a call that may have changed the file's length, even if it has failed.
@@ -230,17 +253,16 @@ pub(super) fn carry_out(call: &Call, regions: &[Region], disk: &Disk) -> Answer 
     if regions.iter().any(|it| it.mirror.device != process.device) {
         return Err(Escape::FinishedRun.into());
     }
-    let mirrors = &mut *lock(&process.mirrors);
     let parts = (regions.iter().filter(|it| it.can_change_file()))
         .map(|it| (it.mirror.inode, it.bytes_at(&addresses(call))));
     match call.number() {
-        libc::SYS_msync => sync(call, mirrors, parts),
-        libc::SYS_madvise => punch_holes(call, mirrors, parts),
+        libc::SYS_msync => sync(call, process, parts),
+        libc::SYS_madvise => punch_holes(call, &mut lock(&process.mirrors), parts),
         SHARES_MUTEX => {
             // SAFETY: this call has an initialized mutex there.
             let [.., kind] = unsafe { call.get::<[u32; mutexes::KIND + 1]>(0) }?;
             for (inode, bytes) in parts {
-                (mirrors.0.entry(inode))
+                (lock(&process.mirrors).0.entry(inode))
                     .and_modify(|it| _ = it.mutexes.0.insert(bytes.start, kind));
             }
             Ok(0)
@@ -276,7 +298,7 @@ fn punch_holes(
 /// `parts` are the inodes that the call covers, each with a range of bytes.
 fn sync(
     call: &Call,
-    mirrors: &mut Mirrors,
+    process: &ProcessState,
     parts: impl Iterator<Item = (u64, Range<u64>)>,
 ) -> Answer {
     // The kernel checks the arguments, and syncs any real file in the range.
@@ -290,10 +312,10 @@ fn sync(
     // `MS_ASYNC` does nothing on Linux.
     if call.int(2) & MS_SYNC != 0 {
         for (inode, bytes) in parts {
-            mirrors.take_error(inode)?;
-            mirrors.0[&inode]
-                .simulated
-                .sync_pages(SyncMode::Data, bytes)?;
+            let file = lock(&process.mirrors).0[&inode].simulated.clone();
+            syncing(process, inode, &bytes, || {
+                file.sync_pages(SyncMode::Data, bytes.clone())
+            })?;
         }
     }
     result

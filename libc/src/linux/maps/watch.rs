@@ -5,6 +5,9 @@
 //! | was a hole at the last look | it is not all zeros, since a load fills a hole too |
 //! | has a dirty bit in each of its maps | one of those bits is set |
 //! | lacks one: a map was moved or removed, or the kernel has no such bits | its bytes have changed |
+//!
+//! The last rule misses a store of the same bytes. That matters only after a failed sync, which leaves
+//! its pages clean: such a store is how a program retries.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -30,6 +33,12 @@ pub(super) struct Watch {
     filled: RangeSet<u64>,
     /// What the simulated file has in each of the `filled` pages.
     clean: BTreeMap<u64, Vec<u8>>,
+    /// The pages that stores have dirtied since their last sync.
+    unsynced: RangeSet<u64>,
+    /// The pages whose last sync has failed, and that were not dirtied since.
+    failed: RangeSet<u64>,
+    /// Those of them that may have had a store of the same bytes.
+    unwatched: RangeSet<u64>,
 }
 
 fn pages(bytes: &Range<u64>) -> impl Iterator<Item = u64> + use<> {
@@ -58,6 +67,9 @@ impl Watch {
             regions: Vec::new(),
             filled: RangeSet::new(),
             clean: BTreeMap::new(),
+            unsynced: RangeSet::new(),
+            failed: RangeSet::new(),
+            unwatched: RangeSet::new(),
         };
         for at in watch.find_filled_holes(real)?.iter().flat_map(pages) {
             watch.clean.insert(at, read_page(real, at)?.0);
@@ -78,6 +90,7 @@ impl Watch {
     pub fn note_write(&mut self, mut bytes: &[u8], offset: u64) {
         let whole = offset / PAGE * PAGE..(offset + bytes.len() as u64).next_multiple_of(PAGE);
         self.fill(&self.filled.gaps(&whole).collect());
+        self.forget_failure(whole.clone());
         for at in pages(&whole) {
             let room = &mut self.clean_page(at)[offset.saturating_sub(at) as usize..];
             let part;
@@ -88,10 +101,31 @@ impl Watch {
 
     pub fn note_len(&mut self, len: u64) {
         self.filled.remove(len.next_multiple_of(PAGE)..u64::MAX);
+        self.unsynced.remove(len.next_multiple_of(PAGE)..u64::MAX);
+        self.forget_failure(len.next_multiple_of(PAGE)..u64::MAX);
         self.clean.split_off(&len);
         if let Some(last) = self.clean.get_mut(&(len / PAGE * PAGE)) {
             last[(len % PAGE) as usize..].fill(0);
         }
+    }
+
+    /// Whether it is unknown if a sync of these bytes has anything to write.
+    pub fn is_unwatched(&self, bytes: &Range<u64>) -> bool {
+        self.unwatched.overlaps(bytes)
+    }
+
+    pub fn note_sync(&mut self, bytes: &Range<u64>, has_failed: bool) {
+        let all = self.unsynced.iter().flat_map(pages);
+        let synced = Vec::from_iter(all.filter(|at| *at < bytes.end && at + PAGE > bytes.start));
+        for at in synced {
+            self.unsynced.remove(at..at + PAGE);
+            self.failed.extend(has_failed.then_some(at..at + PAGE));
+        }
+    }
+
+    fn forget_failure(&mut self, pages: Range<u64>) {
+        self.failed.remove(pages.clone());
+        self.unwatched.remove(pages);
     }
 
     /// Visits each dirty page with its offset. The page counts as clean afterwards.
@@ -126,8 +160,13 @@ impl Watch {
             let clean = self.clean_page(at);
             if stored.contains(&at) || page != *clean {
                 clean.copy_from_slice(&page);
+                self.unsynced.insert(at..at + PAGE);
+                self.forget_failure(at..at + PAGE);
                 visit(at, &mut page[..len]);
             }
+        }
+        if !knows_all {
+            self.unwatched.clone_from(&self.failed);
         }
         Ok(())
     }
