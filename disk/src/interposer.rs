@@ -15,7 +15,13 @@ pub struct Interposer {
     pub write_back_maps: fn(),
     /// A call that could not be simulated, and that a thread without a simulator has made.
     pub escape_of_worker: fn() -> Option<String>,
+    /// Tells, on any thread, the real paths that this thread's mount lets nodes change.
+    pub allowed_paths: fn() -> PathFilter,
+    /// Runs a simulator's own code, whose file calls are real.
+    pub unobserved: fn(&mut dyn FnMut()),
 }
+
+pub type PathFilter = Box<dyn Fn(&Path) -> bool + Send + Sync>;
 
 thread_local! {
     pub static INTERPOSER: Cell<Option<&'static Interposer>> = const { Cell::new(None) };

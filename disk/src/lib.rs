@@ -92,7 +92,7 @@ pub mod __private {
     pub use crate::interposer::{
         INTERPOSER, Interposer, begin_run, report_escape, take_escape, write_back_maps,
     };
-    pub use crate::real_io::{on_new_thread, without_real_changes};
+    pub use crate::real_io::{RealIoGuard, without_real_changes};
     pub use crate::recording::backed::verify_bytes;
     pub use crate::recording::details::remove_prints;
     pub use crate::recording::names::LOCKED;

@@ -164,3 +164,29 @@ fn a_mount_that_was_dropped_still_protects_the_real_disk() {
 fn a_real_directory_is_not_mounted() {
     let _mount = mount("src");
 }
+
+#[test]
+fn a_write_that_passes_no_hook_is_refused_unless_it_is_allowed() {
+    let dir = tempfile::tempdir().unwrap();
+    let [data, log] = ["data", "log"].map(|name| dir.path().join(name));
+    let _mount = mount("/sim").allow_real(&log);
+    let explore = |path: &std::path::Path| {
+        let opened_before = File::create(path).unwrap();
+        Explore::new().integrity(true).run::<(), _, _>(
+            |_, _| {
+                fs::create_dir_all(dir.path())?;
+                let _ignored = rustix::io::write(&opened_before, b"x");
+                Ok(fs::write("/sim/a", "x")?)
+            },
+            |_, _| Ok(fs::read_dir("/sim").map(drop)?),
+        )
+    };
+    let failure = explore(&data).failure.unwrap().to_string();
+    assert!(
+        failure.contains("/data") && failure.contains("allow_real"),
+        "{failure}"
+    );
+    assert_eq!(fs::read(&data).unwrap(), b"");
+    explore(&log).assert();
+    assert!(fs::read(&log).unwrap().starts_with(b"x"));
+}

@@ -13,7 +13,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
 
-use afterimage_syscalls::{serve_call, watch};
+use afterimage_syscalls::serve_call;
 use libc::{SECCOMP_RET_USER_NOTIF, c_long, seccomp_notif, sock_filter};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::Pid;
@@ -24,13 +24,14 @@ use crate::outside::Outside;
 use crate::sandbox::Sandbox;
 use crate::seccomp::{self, ARCHS, Hold, IS_X86, NO_SECCOMP, Only, filter, native};
 use crate::sys::variable;
-use crate::tracee::filter::{ATTRIBUTE_IOCTLS, LOCKS, OLD_CHANGES, OPENS, OUTSIDE_CHANGES};
+use crate::tracee::filter::{ATTRIBUTE_IOCTLS, HIDING, LOCKS, OLD_CHANGES, OPENS, OUTSIDE_CHANGES};
 use crate::tracee::{Call, Caller};
 use restarter::Restarter;
 
 /// The calls that show what a program changes elsewhere. The last three would fail under a
 /// `Restarter`: a process has only one tracer.
 const ALWAYS: &[(c_long, Only)] = &[
+    HIDING,
     (libc::SYS_openat2, Only::Always),
     #[cfg(target_arch = "x86_64")]
     (libc::SYS_creat, Only::Always),
@@ -175,11 +176,14 @@ impl Drop for Listener {
 /// Calls `closure` in the sandbox, with the threads and processes that it starts. Landlock would stay
 /// on a thread pool that the closure starts and the whole process shares, so only the filter applies.
 pub fn call_in_sandbox<T: Send>(
-    sandbox: &Sandbox,
+    sandbox: &Arc<Sandbox>,
     closure: impl FnOnce() -> T + Send,
 ) -> io::Result<T> {
-    let answer = |caller: &Caller, call| sandbox.answer(caller, call);
-    watch(&Listener::filter_for_job(sandbox), answer, closure)
+    let own = sandbox.clone();
+    let answer = move |caller: &Caller, call| own.answer(caller, call);
+    sandbox
+        .closures
+        .watch(&Listener::filter_for_job(sandbox), answer, closure)
 }
 
 /// The changes that need no open file.

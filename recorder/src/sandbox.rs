@@ -21,9 +21,11 @@ use std::fs::{self, File};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::{fmt, io};
 
+use afterimage_syscalls::Watcher;
 use rustix::fs::{Access, access};
 
 use crate::home::{RealHome, UserPlaces};
@@ -79,6 +81,8 @@ pub struct SandboxOptions {
     pub ignores_lookups: bool,
     /// The check is a closure, which has the `$TMPDIR` of this process.
     pub is_in_process: bool,
+    /// Shared by all sandboxes of a test, so that a pool of one closure is confined in the others.
+    pub closures: Watcher,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -104,10 +108,19 @@ pub struct Refusal {
     paths: BTreeSet<PathBuf>,
     is_in_home: bool,
     addresses: BTreeSet<String>,
+    has_hidden_change: bool,
 }
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Its connections are refused for the same reason.
+        if self.has_hidden_change {
+            return f.write_str(
+                "tried to change a file in a process that hides its memory, as after a change of user or \
+                 when its program is not readable, so the file may be a real one. Make the program \
+                 readable, run the test with CAP_SYS_PTRACE, or accept the risk with --no-sandbox",
+            );
+        }
         if let Some(first) = self.addresses.first() {
             let more = if self.addresses.len() > 1 {
                 " and more"
@@ -168,6 +181,8 @@ pub struct Sandbox {
     user: Option<UserPlaces>,
     mount: Mutex<Option<OwnMount>>,
     refused: Mutex<BTreeSet<PathBuf>>,
+    has_hidden_change: AtomicBool,
+    pub closures: Watcher,
     allows_network: bool,
     refused_addresses: Mutex<BTreeSet<String>>,
     processes: Processes,
@@ -260,6 +275,8 @@ impl SandboxOptions {
             user: (!self.has_home).then_some(user),
             mount: Mutex::default(),
             refused: Mutex::default(),
+            has_hidden_change: AtomicBool::new(false),
+            closures: self.closures.clone(),
             allows_network: self.allows_network,
             refused_addresses: Mutex::default(),
             processes: Processes::default(),
@@ -286,6 +303,16 @@ impl Sandbox {
         fs::read_dir(self.tmpdir())?.try_for_each(|entry| remove_entry(&entry?.path()))
     }
 
+    /// Whether a run may create this entry. If so, the entry counts as one of the runs' own.
+    pub fn permits_new(&self, path: &Path) -> bool {
+        matches!(self.ruling(path, Change::Create), Ruling::Permitted)
+    }
+
+    /// Ends that for an entry which is gone.
+    pub fn disown(&self, path: &Path) {
+        self.shared.disown(path);
+    }
+
     /// A file for the output of a command, which may open it again as `/dev/stdout`.
     pub fn output_file(&self) -> io::Result<File> {
         tempfile::tempfile_in(self.tmpdir())
@@ -310,7 +337,9 @@ impl Sandbox {
         let is_in_home =
             (self.user.as_ref()).is_some_and(|user| paths.iter().any(|path| user.is_in_home(path)));
         let addresses = lock(&self.refused_addresses).clone();
-        (!paths.is_empty() || !addresses.is_empty()).then_some(Refusal {
+        let has_hidden_change = self.has_hidden_change.load(Ordering::Relaxed);
+        (!paths.is_empty() || !addresses.is_empty() || has_hidden_change).then_some(Refusal {
+            has_hidden_change,
             paths,
             is_in_home,
             addresses,
@@ -319,6 +348,9 @@ impl Sandbox {
 
     /// The result of a call that must not run. An error is its negated number.
     pub fn answer(&self, caller: &Caller, call: Call) -> Option<i64> {
+        if call.hides_process() {
+            return Some(0);
+        }
         // No filter sees the requests of a ring. Programs fall back, as on a kernel without io_uring.
         if call.number == libc::SYS_io_uring_setup {
             return Some(-i64::from(libc::ENOSYS));
@@ -371,7 +403,11 @@ impl Sandbox {
 
     fn answer_change(&self, caller: &Caller, call: Call) -> Option<i64> {
         let mut refused = Vec::new();
-        for (path, change) in changes(caller, call, &|path| self.read_link(caller, path)) {
+        let Ok(changes) = changes(caller, call, &|path| self.read_link(caller, path)) else {
+            self.has_hidden_change.store(true, Ordering::Relaxed);
+            return Some(-i64::from(libc::EROFS));
+        };
+        for (path, change) in changes {
             match self.ruling(&path, change) {
                 Ruling::Permitted => self.note_written(&path),
                 Ruling::Impossible => return None,

@@ -2,12 +2,18 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 
-use afterimage_syscalls::changes::{Change, changes, read_real_link};
-use afterimage_syscalls::filter::{OLD_CHANGES, OPENS, OUTSIDE_CHANGES};
+use afterimage_syscalls::changes::{Change, HiddenPath, changes, read_real_link};
+use afterimage_syscalls::filter::{HIDING, OLD_CHANGES, OPENS, OUTSIDE_CHANGES};
 use afterimage_syscalls::seccomp::{Only, filter, native};
-use afterimage_syscalls::{Call, Caller, watch};
+use afterimage_syscalls::{Call, Caller};
 use libc::c_long;
+
+use super::RealIoError;
+use crate::interposer::{INTERPOSER, PathFilter};
+
+pub use afterimage_syscalls::Watcher;
 
 pub const IS_SUPPORTED: bool = true;
 
@@ -22,11 +28,11 @@ const WRITES: &[(c_long, usize)] = &[
 
 const SHARED_MAP: (c_long, Only) = (libc::SYS_mmap, Only::AnyOf(3, libc::MAP_SHARED));
 
-/// `note` gets the path of each refused change.
+/// Fails with the first refused change.
 pub fn refuse_changes<T: Send>(
-    mut note: impl FnMut(PathBuf),
+    watcher: &Watcher,
     work: impl FnOnce() -> T + Send,
-) -> io::Result<T> {
+) -> Result<T, RealIoError> {
     let by_path = OUTSIDE_CHANGES
         .iter()
         .chain(OLD_CHANGES)
@@ -36,48 +42,87 @@ pub fn refuse_changes<T: Send>(
         .iter()
         .map(|&(number, file)| (number, Only::Above(file, libc::STDERR_FILENO)));
     let held = writes
-        .chain([SHARED_MAP, (libc::SYS_io_uring_setup, Only::Always)])
+        .chain([SHARED_MAP, HIDING, (libc::SYS_io_uring_setup, Only::Always)])
         .chain(OPENS.iter().copied())
         .chain(by_path);
-    let answer = |caller: &Caller, call: Call| {
+    let first = Arc::new(Mutex::new(None));
+    let refusals = first.clone();
+    let mount = INTERPOSER
+        .get()
+        .map(|mount| (mount.unobserved, (mount.allowed_paths)()));
+    let answer = move |caller: &Caller, call: Call| {
+        if call.hides_process() {
+            return Some(0);
+        }
         // No filter sees the requests of a ring. Programs fall back, as on a kernel without io_uring.
         if call.number == libc::SYS_io_uring_setup {
             return Some(-i64::from(libc::ENOSYS));
         }
-        note(
-            changed(caller, call)
-                .into_iter()
-                .find(|path| can_hold_data(path))?,
-        );
+        let mut refused = None;
+        match &mount {
+            Some((unobserved, allowed)) => {
+                unobserved(&mut || refused = refusal(caller, call, Some(allowed)))
+            }
+            None => refused = refusal(caller, call, None),
+        }
+        let refused = refused?;
+        (refusals.lock().unwrap_or_else(PoisonError::into_inner)).get_or_insert(refused);
         Some(-i64::from(libc::EROFS))
     };
-    watch(
-        &filter(held.map(native), libc::SECCOMP_RET_USER_NOTIF),
-        answer,
-        work,
-    )
+    let filter = filter(held.map(native), libc::SECCOMP_RET_USER_NOTIF);
+    let result = watcher
+        .watch(&filter, answer, work)
+        .map_err(|error| match error.kind() {
+            io::ErrorKind::ResourceBusy => RealIoError::BelowListener,
+            _ => RealIoError::Unprotected(error),
+        })?;
+    let first = first.lock().unwrap_or_else(PoisonError::into_inner).take();
+    first.map_or(Ok(result), Err)
 }
 
-fn changed(caller: &Caller, call: Call) -> Vec<PathBuf> {
+/// `allowed`: the exemptions of the mount, if there is one.
+fn refusal(caller: &Caller, call: Call, allowed: Option<&PathFilter>) -> Option<RealIoError> {
+    let Ok(changes) = changed(caller, call) else {
+        return Some(RealIoError::Hidden);
+    };
+    // Without a mount, even such a call shows that a store's paths do not lead to the simulated disk.
+    let fails_anyway = |(path, change): &(PathBuf, Change)| match change {
+        Change::Create => path.symlink_metadata().is_ok(),
+        Change::Remove => path.symlink_metadata().is_err(),
+        _ => false,
+    };
+    if allowed.is_some() && changes.iter().any(fails_anyway) {
+        return None;
+    }
+    let mut paths = changes.into_iter().map(|(path, _)| path);
+    let path =
+        paths.find(|path| can_hold_data(path) && !allowed.is_some_and(|allows| allows(path)));
+    path.map(RealIoError::Refused)
+}
+
+fn changed(caller: &Caller, call: Call) -> Result<Vec<(PathBuf, Change)>, HiddenPath> {
     let Call { number, args } = call;
     if let Some((_, file)) = WRITES.iter().find(|(write, _)| *write == number) {
-        return Vec::from_iter(open_file(caller, args[*file]));
+        return Ok(Vec::from_iter(open_file(caller, args[*file])));
     }
     if number == libc::SYS_mmap {
         let [_, _, protection, flags, file, _] = args;
         let stores =
             protection as i32 & libc::PROT_WRITE != 0 && flags as i32 & libc::MAP_ANONYMOUS == 0;
-        return Vec::from_iter(open_file(caller, file).filter(|_| stores));
+        return Ok(Vec::from_iter(open_file(caller, file).filter(|_| stores)));
     }
     // A socket's file has no content, and a file without a name counts when it is written.
-    let changes = changes(caller, call, &read_real_link).into_iter();
-    let of_data =
-        changes.filter(|(_, change)| number != libc::SYS_bind && *change != Change::CreateUnnamed);
-    of_data.map(|(path, _)| path).collect()
+    if number == libc::SYS_bind {
+        return Ok(Vec::new());
+    }
+    let mut changes = changes(caller, call, &read_real_link)?;
+    changes.retain(|(_, change)| *change != Change::CreateUnnamed);
+    Ok(changes)
 }
 
-fn open_file(caller: &Caller, descriptor: u64) -> Option<PathBuf> {
-    caller.descriptor(descriptor).read_link().ok()
+fn open_file(caller: &Caller, descriptor: u64) -> Option<(PathBuf, Change)> {
+    let path = caller.descriptor(descriptor).read_link().ok()?;
+    Some((path, Change::Modify))
 }
 
 /// Pipes and sockets have no absolute path.

@@ -15,18 +15,20 @@ mod calls;
 mod calls {
     pub const IS_SUPPORTED: bool = false;
 
+    #[derive(Clone, Default)]
+    pub struct Watcher(());
+
     pub fn refuse_changes<T>(
-        _: impl FnMut(std::path::PathBuf),
+        _: &Watcher,
         work: impl FnOnce() -> T,
-    ) -> std::io::Result<T> {
+    ) -> Result<T, super::RealIoError> {
         Ok(work())
     }
 }
 
 use std::path::PathBuf;
+use std::sync::LazyLock;
 use std::{io, panic, thread};
-
-use crate::interposer::INTERPOSER;
 
 /// Why the result of some work says nothing about its data.
 #[derive(Debug, thiserror::Error)]
@@ -37,6 +39,11 @@ pub enum RealIoError {
          change was refused"
     )]
     Refused(PathBuf),
+    #[error(
+        "the test tries to change a file in a process that hides its memory, as when its program is \
+         not readable. The file may be a real one, so the change was refused"
+    )]
+    Hidden,
     /// Linux allows one listener for a thread, and a thread never loses its filter.
     #[error(
         "the test can't be kept from real files, because its thread has a seccomp listener already. \
@@ -50,34 +57,43 @@ pub enum RealIoError {
     Unprotected(io::Error),
 }
 
-/// Runs `work`, perhaps on another thread, where each change of a real file fails with `EROFS`. That
-/// holds for the threads and processes that it starts too. A mount refuses such changes itself.
+/// Keeps the closures of one test from real files. A thread pool that one of them has started is kept
+/// from those files whenever any of them runs.
+#[derive(Clone, Default)]
+pub struct RealIoGuard(calls::Watcher);
+
+impl RealIoGuard {
+    /// That of the test which runs on this thread.
+    pub fn of_this_test() -> Self {
+        thread_local! {
+            static OWN: RealIoGuard = RealIoGuard::default();
+        }
+        OWN.with(Clone::clone)
+    }
+
+    /// Runs `work`, perhaps on another thread, where each change of a real file fails with `EROFS`. That
+    /// holds for the threads and processes that it starts too. What a mount allows is exempt.
+    pub fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> Result<T, RealIoError> {
+        calls::refuse_changes(&self.0, work)
+    }
+
+    /// Runs `work` on a new thread in any case, and guards it unless real files are allowed.
+    pub fn run_on_new_thread<T: Send>(
+        &self,
+        allows_real_io: bool,
+        work: impl FnOnce() -> T + Send,
+    ) -> Result<T, RealIoError> {
+        if !allows_real_io && calls::IS_SUPPORTED {
+            // The filter goes on a new thread.
+            return self.run(work);
+        }
+        let joined = thread::scope(|scope| scope.spawn(work).join());
+        Ok(joined.unwrap_or_else(|panic| panic::resume_unwind(panic)))
+    }
+}
+
+/// [`RealIoGuard::run`] for the runs of campaigns. Their threads do not know their test, so all share one guard.
 pub fn without_real_changes<T: Send>(work: impl FnOnce() -> T + Send) -> Result<T, RealIoError> {
-    if !needs_listener() {
-        return Ok(work());
-    }
-    let mut first = None;
-    let result = calls::refuse_changes(|path| _ = first.get_or_insert(path), work);
-    let result = result.map_err(|error| match error.kind() {
-        io::ErrorKind::ResourceBusy => RealIoError::BelowListener,
-        _ => RealIoError::Unprotected(error),
-    })?;
-    first.map_or(Ok(result), |path| Err(RealIoError::Refused(path)))
-}
-
-/// Runs `work` on a new thread in any case, and [`without_real_changes`] unless those are allowed.
-pub fn on_new_thread<T: Send>(
-    allows_real_io: bool,
-    work: impl FnOnce() -> T + Send,
-) -> Result<T, RealIoError> {
-    if !allows_real_io && needs_listener() {
-        // The filter goes on a new thread.
-        return without_real_changes(work);
-    }
-    let joined = thread::scope(|scope| scope.spawn(work).join());
-    Ok(joined.unwrap_or_else(|panic| panic::resume_unwind(panic)))
-}
-
-fn needs_listener() -> bool {
-    calls::IS_SUPPORTED && INTERPOSER.get().is_none()
+    static SHARED: LazyLock<RealIoGuard> = LazyLock::new(RealIoGuard::default);
+    SHARED.run(work)
 }

@@ -2,7 +2,7 @@
 
 use libc::{c_long, seccomp_notif};
 
-use crate::filter::SYS_SETXATTRAT;
+use crate::filter::{HIDING, SYS_SETXATTRAT};
 use crate::seccomp::ARCHS;
 
 pub const HERE: u64 = libc::AT_FDCWD as u64;
@@ -22,6 +22,13 @@ impl Call {
             number: held.data.nr.into(),
             args: held.data.args,
         })
+    }
+
+    /// Whether it would keep other processes from the caller's memory, and so from the paths in its calls.
+    /// Programs that hold keys do that. Such a call is answered with success, and not carried out.
+    pub fn hides_process(self) -> bool {
+        let (number, only) = HIDING;
+        self.number == number && only.matches(self.args) && self.args[1] == 0
     }
 }
 

@@ -58,10 +58,21 @@ impl Caller {
 
     /// For the result of an access to the caller's directory in `/proc`.
     fn seen<T>(&self, result: io::Result<T>) -> Option<T> {
-        if matches!(&result, Err(error) if error.kind() == io::ErrorKind::PermissionDenied) {
+        if result.as_ref().is_err_and(is_denied) && !self.is_ending() {
             self.is_hidden.set(true);
         }
         result.ok()
+    }
+
+    /// A thread that was killed in its call gives up its memory, and `/proc` then denies access too.
+    fn is_ending(&self) -> bool {
+        let sizes = fs::read(self.proc("statm"));
+        sizes.map_or_else(|error| !is_denied(&error), |sizes| sizes.starts_with(b"0 "))
+    }
+
+    /// Brings `is_hidden` up to date for one who follows the links in the caller's directory.
+    pub fn look_at_links(&self) {
+        self.seen(self.proc("root").read_link());
     }
 
     /// The path under which this process finds what a descriptor, or `AT_FDCWD`, refers to.
@@ -211,6 +222,10 @@ impl Caller {
         maps.retain(|map| map.is_shared && !map.addresses.is_empty());
         Some(maps)
     }
+}
+
+fn is_denied(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::PermissionDenied
 }
 
 /// A line is `START-END MODE OFFSET DEVICE INODE PATH`.

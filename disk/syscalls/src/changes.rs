@@ -62,15 +62,37 @@ struct Operand {
     follows: bool,
 }
 
+/// The call may change a file, but the kernel does not let this process see which.
+#[derive(Debug)]
+pub struct HiddenPath;
+
 /// The paths that a call may change, without symbolic links.
-pub fn changes(caller: &Caller, call: Call, read_link: ReadLink<'_>) -> Vec<(PathBuf, Change)> {
+pub fn changes(
+    caller: &Caller,
+    call: Call,
+    read_link: ReadLink<'_>,
+) -> Result<Vec<(PathBuf, Change)>, HiddenPath> {
+    // What was denied for another purpose does not count.
+    let caller = &Caller::new(caller.thread);
     let Call { number, args } = in_modern_form(call);
     let operands = operands(caller, number, args).into_iter().flatten();
     let resolved = operands.filter_map(|operand| {
         let path = resolve(caller, &operand.path, operand.follows, read_link)?;
         Some((path, operand.change))
     });
-    resolved.collect()
+    let all = Vec::from_iter(resolved);
+    // A descriptor whose link could not be read stays a path in `/proc`.
+    if all
+        .iter()
+        .any(|(path, _)| path.starts_with(caller.proc("")))
+    {
+        caller.look_at_links();
+    }
+    if caller.is_hidden.get() {
+        Err(HiddenPath)
+    } else {
+        Ok(all)
+    }
 }
 
 /// The path without symbolic links. `follows`: whether its last name is resolved too.

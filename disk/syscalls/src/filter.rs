@@ -60,6 +60,9 @@ pub const OPENS: &[(c_long, Only)] = &[
     (libc::SYS_open, Only::AnyOf(1, OPEN_CHANGES)),
 ];
 
+/// See [`Call::hides_process`].
+pub const HIDING: (c_long, Only) = (libc::SYS_prctl, Only::Is(0, libc::PR_SET_DUMPABLE));
+
 pub const LOCKS: &[(c_long, Only)] = &[
     (
         libc::SYS_flock,
@@ -105,7 +108,7 @@ fn calls(with_reads: bool) -> impl Iterator<Item = (c_long, Only)> {
     let always = [CHANGES, OUTSIDE_CHANGES, OLD_CHANGES, reads].into_iter();
     let always = always.flatten().map(|number| (*number, Only::Always));
     always.chain(
-        [OPENS, MAPS, LOCKS, CONTACTS]
+        [OPENS, MAPS, LOCKS, CONTACTS, &[HIDING]]
             .into_iter()
             .flatten()
             .copied(),

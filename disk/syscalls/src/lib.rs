@@ -12,4 +12,4 @@ mod watch;
 
 pub use call::{Call, HERE, NO_FOLLOW, in_modern_form};
 pub use caller::{Caller, Map, parse_map};
-pub use watch::{serve_call, watch};
+pub use watch::{Watcher, serve_call};

@@ -71,3 +71,31 @@ fn a_store_gets_no_io_uring() {
     };
     explore(Explore::new(), set_up_ring).assert();
 }
+
+#[test]
+#[allow(clippy::disallowed_methods, reason = "it tries to change a real file")]
+fn a_pool_that_one_exploration_has_started_is_guarded_in_the_next_and_free_between() {
+    let real = tempfile::NamedTempFile::new().unwrap();
+    let pool = OnceLock::new();
+    let write_in_pool = || {
+        let (done, result) = mpsc::channel();
+        let jobs: &mpsc::Sender<mpsc::Sender<_>> = pool.get().unwrap();
+        jobs.send(done).unwrap();
+        result.recv().unwrap()
+    };
+    let start_pool = || {
+        let (jobs, queue) = mpsc::channel::<mpsc::Sender<io::Result<()>>>();
+        let path = real.path().to_owned();
+        thread::spawn(move || {
+            queue
+                .iter()
+                .try_for_each(|done| done.send(std::fs::write(&path, "x")))
+        });
+        jobs
+    };
+    explore(Explore::new(), || _ = pool.get_or_init(start_pool)).assert();
+    let explored = explore(Explore::new(), || drop(write_in_pool()));
+    assert_vacuous(explored, "tries to change the real file");
+    assert_eq!(std::fs::read(real.path()).unwrap(), b"");
+    write_in_pool().unwrap();
+}

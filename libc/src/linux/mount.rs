@@ -78,8 +78,14 @@ impl Mount {
     #[track_caller]
     pub fn allow_real(self, path: impl AsRef<Path>) -> Self {
         let path = absolute(path.as_ref());
-        // An open file is known only by its name without symbolic links.
-        let resolved = route::unobserved(|| path.canonicalize());
+        // An open file is known only by its name without symbolic links. The file may not exist yet.
+        let resolve = |above: &Path| {
+            let rest = path.strip_prefix(above).ok()?;
+            Some(PathBuf::from_iter(
+                above.canonicalize().ok()?.iter().chain(rest),
+            ))
+        };
+        let resolved = route::unobserved(|| path.ancestors().find_map(resolve));
         lock(&self.0.allowed).extend(resolved.into_iter().chain([path]));
         self
     }
@@ -140,6 +146,11 @@ impl MountState {
             begin_run: |seed| Box::new((sqlite::Seeded::new(seed), node::RunGuard::begin())),
             write_back_maps: maps::write_back_of_node,
             escape_of_worker: || lock(&own()?.escape_of_worker).clone(),
+            allowed_paths: || {
+                let mount = own();
+                Box::new(move |path: &Path| mount.is_some_and(|mount| mount.allows_real(path)))
+            },
+            unobserved: |work| route::unobserved(work),
             locate: |path| {
                 // The paths that we pass to `std_fs` begin at the disk's root already.
                 let mount = own().filter(|_| route::is_observed())?;

@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 use afterimage_disk::std_fs;
 
 use super::{FileType, Metadata, metadata, on_path, remove_file};
-use crate::sim::call::spawn;
+use crate::sim::call::{note_look, spawn};
 
 /// Creates a directory.
 pub async fn create_dir(path: impl AsRef<Path>) -> io::Result<()> {
@@ -70,6 +70,7 @@ pub async fn remove_dir_all(path: impl AsRef<Path>) -> io::Result<()> {
 
 /// The entries of a directory, in an order that depends on the seed.
 pub async fn read_dir(path: impl AsRef<Path>) -> io::Result<ReadDir> {
+    note_look();
     on_path(path.as_ref(), std_fs::read_dir).await.map(ReadDir)
 }
 

@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 use afterimage_disk::std_fs;
 pub use afterimage_disk::std_fs::{FileType, Metadata};
 
-use crate::sim::call::{Cost, call, spawn};
+use crate::sim::call::{Cost, call, note_look, spawn};
 pub use dir::{
     DirBuilder, DirEntry, ReadDir, create_dir, create_dir_all, read_dir, remove_dir, remove_dir_all,
 };
@@ -100,16 +100,19 @@ pub async fn remove_file(path: impl AsRef<Path>) -> io::Result<()> {
 
 /// The type and length of a file or directory.
 pub async fn metadata(path: impl AsRef<Path>) -> io::Result<Metadata> {
+    note_look();
     on_path(path.as_ref(), std_fs::metadata).await
 }
 
 /// Like [`metadata`]: there are no symbolic links.
 pub async fn symlink_metadata(path: impl AsRef<Path>) -> io::Result<Metadata> {
+    note_look();
     on_path(path.as_ref(), std_fs::symlink_metadata).await
 }
 
 /// Whether the path exists.
 pub async fn try_exists(path: impl AsRef<Path>) -> io::Result<bool> {
+    note_look();
     on_path(path.as_ref(), std_fs::exists).await
 }
 

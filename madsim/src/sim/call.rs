@@ -49,6 +49,11 @@ pub(crate) fn spawn<T: Send + 'static>(
     })
 }
 
+/// The caller asks what is on its disk, without reading a file.
+pub(crate) fn note_look() {
+    current_machine().state().note_read();
+}
+
 pub(super) fn origin() -> Site {
     ORIGIN.with_borrow(Clone::clone)
 }

@@ -54,6 +54,8 @@ pub(super) struct State {
     pub rng: SimRng,
     pub stats: Stats,
     pub power_cuts: Vec<CrashReport>,
+    /// Whether the node or the test has looked at the files since the node's first crash.
+    pub is_read_after_crash: bool,
     /// The profile if the configuration leaves it to the seed.
     random_profile: Profile,
     /// Whether `fs` has files or triggers, which a change of the profile would drop.
@@ -102,6 +104,7 @@ impl Machine {
             rng,
             stats: Stats::default(),
             power_cuts: Vec::new(),
+            is_read_after_crash: false,
             random_profile,
             is_used: false,
             is_powered: false,
@@ -330,6 +333,9 @@ impl Machine {
             }
             state.stats.operations += 1;
             DiskUse::count(op.kind);
+            if op.kind == OpKind::Read {
+                state.note_read();
+            }
             state.stats.syncs += u64::from(is_sync(op.kind));
             if log.stacks.is_some() && op.kind.mutates() {
                 state.sites.insert((state.boots, op.n), log.site());
@@ -385,6 +391,10 @@ impl Machine {
 }
 
 impl State {
+    pub fn note_read(&mut self) {
+        self.is_read_after_crash |= self.stats.has_crash();
+    }
+
     pub fn is_current(&self, process: u64) -> bool {
         self.process.is_some() && self.boots == process
     }

@@ -131,12 +131,17 @@ impl NodeDisk {
 
     /// The content of each file as the node would read it now, by path without a leading slash.
     pub fn files(&self) -> BTreeMap<String, Vec<u8>> {
-        self.machine().state().fs.cached_files()
+        let mut state = self.machine().state();
+        state.note_read();
+        state.fs.cached_files()
     }
 
     /// What would be left if all unsynced changes were lost.
     pub fn durable_files(&self) -> BTreeMap<String, Vec<u8>> {
-        self.machine().state().fs.durable_files()
+        let mut state = self.machine().state();
+        // Even before a crash, these files show what one would lose.
+        state.is_read_after_crash = true;
+        state.fs.durable_files()
     }
 
     /// What each power cut so far kept and lost.

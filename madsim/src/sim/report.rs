@@ -37,9 +37,12 @@ pub struct Stats {
 
 impl Stats {
     pub(super) fn has_fault(&self) -> bool {
-        let crashes = self.power_cuts + self.process_crashes;
         let errors = self.sync_errors + self.io_errors + self.full_disk_errors;
-        crashes + errors + self.silent_faults > 0
+        self.has_crash() || errors + self.silent_faults > 0
+    }
+
+    pub(super) fn has_crash(&self) -> bool {
+        self.power_cuts + self.process_crashes > 0
     }
 
     pub(super) fn plus(self, other: Stats) -> Stats {
@@ -93,8 +96,16 @@ pub struct Report {
     pub(super) unfired: Vec<String>,
     /// Whether a crash or a disk fault has met a node that uses its disk.
     pub(super) has_struck: bool,
+    /// Whether the disk of a node was read after its crash.
+    pub(super) has_read_after_crash: bool,
     pub(super) excuse: Option<Excuse>,
     pub(super) allows_real_io: bool,
+}
+
+impl Report {
+    pub(super) fn has_only_unread_crashes(&self) -> bool {
+        self.stats.has_crash() && !self.has_read_after_crash
+    }
 }
 
 /// Why a test may pass without its faults.
@@ -118,6 +129,9 @@ impl fmt::Display for Report {
                     f,
                     "; not tested: a crash or a disk fault at a node that uses its disk ({why})"
                 )?;
+            }
+            if self.has_only_unread_crashes() {
+                write!(f, "; not tested: what a crash has left on a disk ({why})")?;
             }
             if !self.unfired.is_empty() {
                 write!(f, "; never fired: {} ({why})", self.unfired.join(", "))?;
@@ -258,6 +272,13 @@ pub enum Error {
          (`Test::allow_unfired_faults` accepts a test without faults)"
     )]
     NoFault,
+    /// Nodes have crashed, but in no seed was the disk of such a node read afterwards.
+    #[error(
+        "vacuous: in no seed was a node's disk read after its crash, so no loss could show. Restart the \
+         node and have it read its data, or look at `NodeDisk::files` \
+         (`Test::allow_unfired_faults` accepts a test without that)"
+    )]
+    Unread,
     /// These faults were armed or given a probability, and fired in no seed.
     #[error(
         "vacuous: in no seed did these fire: {} (`Test::allow_unfired_faults` accepts that)",

@@ -7,7 +7,7 @@ use std::task::Poll;
 use std::time::Duration;
 use std::{env, mem};
 
-use afterimage_disk::__private::{begin_run, on_new_thread, take_escape};
+use afterimage_disk::__private::{RealIoGuard, begin_run, take_escape};
 use afterimage_disk::panics::caught;
 use afterimage_disk::{parallel, rng};
 use madsim::runtime::{Builder, Runtime};
@@ -134,8 +134,8 @@ impl Test {
         self
     }
 
-    /// Passes even if a fault that the test asked for fired in no seed, or no fault at all. The
-    /// [`Report`] then says so.
+    /// Passes even if a fault that the test asked for fired in no seed, or no fault at all, or if no
+    /// disk was read after a crash. The [`Report`] then says so.
     pub fn allow_unfired_faults(mut self) -> Self {
         self.allows_unfired_faults = true;
         self
@@ -179,13 +179,16 @@ impl Test {
         let replayed = replay::plan(is_replay);
         let plan = replayed.clone().unwrap_or_default();
         let limit = settings.time_limit.unwrap_or(self.time_limit);
+        let guard = RealIoGuard::of_this_test();
         // A fresh thread for each run: std draws the keys of its hash maps once per thread.
         let run_once = |seed, log, limit| {
             let run = || self.simulate(&settings, seed, log, limit, &body);
-            on_new_thread(self.allows_real_io, run).map_err(|error| Error::RealIo {
-                seed,
-                why: error.to_string(),
-            })
+            guard
+                .run_on_new_thread(self.allows_real_io, run)
+                .map_err(|error| Error::RealIo {
+                    seed,
+                    why: error.to_string(),
+                })
         };
         let run_seed = |seed| {
             let mut log = Log::new(plan.clone());
@@ -205,6 +208,7 @@ impl Test {
             digest: 0,
             unfired: Vec::new(),
             has_struck: false,
+            has_read_after_crash: false,
             excuse: match (self.allows_unfired_faults, is_replay) {
                 (true, _) => Some(Excuse::Allowed),
                 (false, true) => Some(Excuse::Replay),
@@ -234,6 +238,7 @@ impl Test {
                     return Err(Error::Failed(Box::new(failure)));
                 }
                 report.has_struck |= run.has_struck;
+                report.has_read_after_crash |= run.has_read_after_crash;
                 report.stats = report.stats.plus(run.stats);
                 report.digest = rng::hash(&[report.digest, run.log.digest()]);
                 for (fault, has_fired) in run.log.expected {
@@ -251,6 +256,8 @@ impl Test {
             Err(Error::Unfired(report.unfired))
         } else if !report.has_struck {
             Err(Error::NoFault)
+        } else if report.has_only_unread_crashes() {
+            Err(Error::Unread)
         } else {
             Ok(report)
         }
@@ -358,6 +365,9 @@ impl Test {
         let has_struck = closed
             .iter()
             .any(|node| node.operations > 0 && node.has_fault());
+        let has_read_after_crash = machines
+            .iter()
+            .any(|machine| machine.state().is_read_after_crash);
         let stats = closed.into_iter().fold(Stats::default(), Stats::plus);
         let log = mem::take(&mut *lock(&disks.log));
         // A runtime that is dropped with live nodes leaks all their tasks.
@@ -378,6 +388,7 @@ impl Test {
             elapsed,
             is_over_time,
             has_struck,
+            has_read_after_crash,
         }
     }
 }
@@ -440,6 +451,8 @@ pub(super) struct Run {
     is_over_time: bool,
     /// Whether a crash or a fault has met a node that uses its disk.
     has_struck: bool,
+    /// Whether the disk of a node was read after its crash.
+    has_read_after_crash: bool,
 }
 
 impl Run {

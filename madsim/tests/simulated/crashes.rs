@@ -75,6 +75,7 @@ fn no_destructor_syncs_after_a_restart_without_a_kill() {
         has_written.await.unwrap();
         node.restart();
         sleep(Duration::from_secs(1)).await;
+        assert!(node.disk.files().len() <= 1);
     });
 }
 
@@ -122,6 +123,7 @@ fn a_node_whose_journal_has_aborted_is_rebooted_by_any_kill() {
         node.disk.kill(Crash::Process);
         node.restart();
         node.run(fs::write("file", "data")).await.unwrap();
+        assert_eq!(node.disk.files()["file"], b"data");
     });
 }
 
@@ -136,6 +138,7 @@ fn one_restart_is_one_power_cut_however_many_tasks_notice_it() {
         for task in tasks {
             task.await.unwrap().unwrap();
         }
+        assert_eq!(node.disk.files()["c"], b"c");
     });
     assert_eq!(report.stats.power_cuts, report.seeds);
 }
@@ -255,6 +258,7 @@ fn a_panic_in_blocking_work_fails_the_test_unless_the_node_died_first() {
             blocking(move || disk.create_new(Path::new("missing/file")).unwrap()).await;
         });
         assert!(task.await.is_err());
+        assert!(node.disk.files().is_empty());
     };
     Test::new().seeds(3).run(|| scenario(true));
     let failure = failure(Test::new().try_run(|| scenario(false)));
@@ -297,6 +301,7 @@ fn a_random_crash_ends_in_a_restart_unless_the_test_takes_over() {
         assert!(left_alone.is_down());
         sleep(Duration::from_secs(2)).await;
         assert!(!left_alone.is_down() && killed.is_down());
+        assert!(killed.disk.files().len() <= 1);
         // The test's own node has no random faults.
         fs::write("file", "").await.unwrap();
     });
@@ -314,6 +319,7 @@ fn looking_at_a_disk_changes_nothing() {
                 node.restart();
                 look();
             }
+            assert!(node.disk.files().len() <= 3);
         });
         report.digest
     };
@@ -341,5 +347,6 @@ fn who_waits_for_an_excused_task_learns_that_it_is_gone() {
         node.disk.crash_at(CrashPoint::Before, "create");
         let task = node.spawn(async { disk().await.create_new(Path::new("file")).unwrap() });
         assert!(task.await.is_err());
+        assert!(node.disk.files().is_empty());
     });
 }

@@ -126,6 +126,7 @@ fn a_test_that_writes_to_the_real_disk_is_blind() {
             let node = Node::new();
             node.run(fs::write("simulated", "x")).await.unwrap();
             node.kill();
+            node.disk.files();
             // Unlike `eprintln!`, this is not captured by the harness.
             std::io::stderr().write_all(b" ").unwrap();
             if madsim::runtime::Handle::current().seed() >= real_from_seed {
@@ -164,6 +165,7 @@ fn a_test_whose_faults_meet_no_data_is_blind() {
         nodes[0].run(fs::write("file", "x")).await.unwrap();
         if let Some(victim) = victim {
             nodes[victim].kill();
+            nodes[victim].disk.files();
         }
     };
     let test = Test::new().seeds(2);
@@ -178,6 +180,36 @@ fn a_test_whose_faults_meet_no_data_is_blind() {
     assert!(summary.ends_with(&exemption), "{summary}");
 }
 
+#[test]
+fn a_test_that_reads_nothing_after_a_crash_is_blind() {
+    let restart_and = |step: u8| async move {
+        let node = Node::new();
+        node.run(fs::write("file", "x")).await.unwrap();
+        node.run(fs::read("file")).await.unwrap();
+        node.kill();
+        node.restart();
+        match step {
+            0 => node.run(fs::write("file", "y")).await.unwrap(),
+            1 => drop(node.run(fs::read("file")).await),
+            2 => drop(node.run(fs::try_exists("file")).await),
+            _ => drop(node.disk.files()),
+        }
+    };
+    let test = Test::new().seeds(20);
+    assert_eq!(test.try_run(|| restart_and(0)), Err(Error::Unread));
+    for step in 1..=3 {
+        test.run(|| restart_and(step));
+    }
+    let summary = test
+        .allow_unfired_faults()
+        .run(|| restart_and(0))
+        .to_string();
+    assert!(
+        summary.contains("not tested: what a crash has left"),
+        "{summary}"
+    );
+}
+
 const NO_FAULT: &str = "; not tested: a crash or a disk fault at a node that uses its disk";
 
 /// Only seed 0 kills its node, and only there does the armed failure fire.
@@ -188,6 +220,7 @@ async fn strikes_in_seed_0() {
     if madsim::runtime::Handle::current().seed() == 0 {
         node.run(fs::remove_file("file")).await.unwrap_err();
         node.kill();
+        node.disk.files();
     }
 }
 

@@ -44,6 +44,11 @@ impl SharedTemp {
         }
     }
 
+    /// The entry is gone, and what has its name from now on may be another program's.
+    pub fn disown(&self, path: &Path) {
+        lock(&self.created.0).remove(path);
+    }
+
     /// Whether the change concerns only what a command has created, or creates with this call.
     pub fn permits(&self, path: &Path, change: Change) -> bool {
         let is_shared = |dir: &Path| self.dirs.iter().any(|shared| shared == dir);

@@ -456,3 +456,34 @@ pub fn record_until_killed() {
     let program = shell(script).show(|text| std::io::stdout().write_all(text).unwrap());
     run(&program);
 }
+
+#[test]
+fn a_thread_pool_that_a_closure_has_started_is_confined_in_later_closures() {
+    require!(recorder());
+    let real = tempfile::NamedTempFile::new().unwrap();
+    for is_real in [false, true] {
+        let (jobs, queue) = std::sync::mpsc::channel::<Box<dyn FnOnce() + Send>>();
+        let (queue, path) = (Mutex::new(Some(queue)), real.path().to_owned());
+        let test = Test::new(["sh", "-c", "echo 1 > a"]).check(move |dir, _| {
+            std::fs::read_dir(dir).unwrap();
+            if let Some(queue) = queue.lock().unwrap().take() {
+                let pool = move || queue.into_iter().for_each(|job| job());
+                std::thread::Builder::new().spawn(pool).unwrap();
+                return Ok(());
+            }
+            let path = if is_real { path.clone() } else { dir.join("b") };
+            let (done, result) = std::sync::mpsc::channel();
+            let job = move || done.send(std::fs::write(path, "x")).unwrap();
+            jobs.send(Box::new(job)).unwrap();
+            result.recv().unwrap().map_err(|error| error.to_string())
+        });
+        match test.report() {
+            Ok((report, _)) => assert!(!is_real && report.causes.is_empty()),
+            Err(error) => assert!(
+                is_real && error.to_string().contains("tried to change"),
+                "{error}"
+            ),
+        }
+    }
+    assert_eq!(std::fs::read(real.path()).unwrap(), b"");
+}

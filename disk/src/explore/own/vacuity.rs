@@ -9,9 +9,10 @@ use super::under_test::StoreUnderTest;
 use super::{Failure, coverage};
 use crate::disk::{OpKind, OpOutcome, OpRecord, SimFs};
 use crate::explore::search::Counts;
+use crate::interposer::INTERPOSER;
 use crate::lines::wrapped;
 use crate::numbers::plural;
-use crate::real_io::{RealIoError, without_real_changes};
+use crate::real_io::{RealIoError, RealIoGuard};
 
 const NOT_SIMULATED: &str = "Only `afterimage_disk::std_fs` and the `Fs` that the closures are \
     given reach the simulated disk. If the store imports `std_fs` under `cfg(test)`, the test must \
@@ -44,14 +45,21 @@ pub(super) fn on_simulated_disk<T: Send>(
     under_test: &StoreUnderTest<'_>,
     work: impl FnOnce() -> T + Send,
 ) -> Result<T, Failure> {
-    if under_test.explore.allow_real_io {
+    // A scheduled closure has a process of its own, in which the test's earlier lines run again and may
+    // change real files. Only its mount guards it.
+    if under_test.explore.allow_real_io || under_test.store.is_scheduled() {
         return Ok(work());
     }
-    without_real_changes(work).map_err(|error| {
+    RealIoGuard::of_this_test().run(work).map_err(|error| {
         let allow = "If the store keeps no data in real files, set `Explore::allow_real_io`.";
         let remedy = match error {
+            RealIoError::Refused(_) if INTERPOSER.get().is_some() => {
+                "Move the file below the mount, or exempt it with `Mount::allow_real`.".to_owned()
+            }
             RealIoError::Refused(_) => format!("{NOT_SIMULATED} {allow}"),
-            RealIoError::BelowListener | RealIoError::Unprotected(_) => allow.to_owned(),
+            RealIoError::Hidden | RealIoError::BelowListener | RealIoError::Unprotected(_) => {
+                allow.to_owned()
+            }
         };
         vacuous(&error.to_string(), &remedy)
     })
