@@ -37,8 +37,8 @@ const MANUAL: &str = "docs/io-errors.md#after-a-crash";
 /// leaves the search complete. A text is that of [`torn_logs`].
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 enum Untested {
-    #[error("saving after a crash{0}, unless the check saves too ({MANUAL})")]
-    WrittenCheck(String),
+    #[error("saving after a crash, unless the check saves too ({MANUAL})")]
+    WrittenCheck,
     #[error("saving after a crash{0} (--no-later-saves)")]
     TurnedOff(String),
     #[error("saving after a crash (--observe)")]
@@ -124,7 +124,7 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
         let (program, untested) = match (&checking.comparison, &checking.later_saves) {
             // The report of a mere restart says that no data is tested at all.
             (None, _) if matches!(explore.check, Check::Restart(_)) => (None, None),
-            (None, _) => (None, Some(Untested::WrittenCheck(torn_logs(recording)))),
+            (None, LaterSaves::Of(_)) => (None, Some(Untested::WrittenCheck)),
             (Some(Comparison::OldOrNew), _) => (None, Some(Untested::OldOrNew)),
             (_, LaterSaves::Off) => (None, Some(Untested::TurnedOff(torn_logs(recording)))),
             (_, LaterSaves::Of(program)) => {
@@ -159,6 +159,10 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
         if tested.lacks_comparison() && tested.left_out.is_empty() {
             tested.left_out.insert(Omission::NoLaterSave);
         }
+        if tested.untested.contains(&Untested::WrittenCheck) {
+            let logs = self.logs_that_are_only_read()?;
+            (tested.left_out).extend((!logs.is_empty()).then_some(Omission::CheckNeverSaves(logs)));
+        }
         // One example of each reason is enough.
         let mut left_out = Vec::from_iter(tested.left_out);
         left_out.dedup_by_key(|omission| std::mem::discriminant(omission));
@@ -170,6 +174,17 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
             known: tested.known,
             matched: tested.matched,
         })
+    }
+
+    /// The logs with a torn end that a written check has read, if it has never changed a file.
+    fn logs_that_are_only_read(&self) -> Result<Vec<String>, Trouble> {
+        let executor = self.checker.oracle.executor();
+        let Some(read) = executor.and_then(|executor| executor.files.only_read()) else {
+            return Ok(Vec::new());
+        };
+        let logs = appends::torn_logs(self.recording, self.explore.options.profile);
+        let logs = logs.map_err(Trouble::Play)?.into_iter();
+        Ok(logs.filter(|path| read.contains(path)).collect())
     }
 
     /// Begins no new crash once the search has spent `until`. Returns whether none is left.
@@ -279,6 +294,14 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
         let crash_kind = (state.last_event, state.tear);
         match outcome {
             Outcome::FailsCheck => (),
+            // That run was compared only with one on the same files, which may lose as much.
+            Outcome::Saved | Outcome::SavedAgain | Outcome::Idle if state.temp_files.is_some() => {
+                ()
+            }
+            Outcome::Unlike if let Some(kill) = &state.temp_files => {
+                let names = named(kill.names.iter());
+                tested.left_out.insert(Omission::TempFilesUnlike(names));
+            }
             Outcome::Saved => {
                 tested.report.tried += 1;
                 tested.with_new_data.insert(crash_kind);

@@ -38,6 +38,7 @@ pub mod source;
 mod state_recorder;
 mod supervisor;
 mod sys;
+mod temp_files;
 mod test;
 mod tmpdir;
 mod trace;

@@ -53,6 +53,19 @@ pub(crate) enum Omission {
     )]
     IgnoresLaterAcknowledgements,
 
+    #[error(
+        "saving after a crash tears the end of {}: the check never writes, so it can't show that the \
+         next record survives. Have it save a record in DIR, reopen the files and read that record, or \
+         use --observe. If nothing is ever saved after a crash, pass --no-later-saves",
+        named(.0.iter())
+    )]
+    CheckNeverSaves(Vec<String>),
+    #[error(
+        "recovery after a kill: it fails if it finds {names}, which a kill leaves ({message}). Hold a \
+         lock with flock, or take over a stale one. For a finding, keep it in the tested directory"
+    )]
+    FailsBesideTempFiles { names: String, message: String },
+
     // `--observe` and `--old-or-new`.
     #[error(
         "durability: --observe prints the same from the start to the end, so it shows nothing of \
@@ -156,6 +169,11 @@ pub(crate) enum Omission {
          tell what is right; print the records themselves, or write a --check that saves too"
     )]
     RestartAfterKillUnlike,
+    #[error(
+        "saving after a kill that leaves {0}: the next run is unlike one without that, so --observe \
+         can't tell what is right. Hold a lock with flock, or remove a stale file at the start"
+    )]
+    TempFilesUnlike(String),
     #[error(
         "saving after some crashes: the next run saves the same data again, which would hide a \
          loss. Make the workload save new records in each run, or pass --no-later-saves"
@@ -279,7 +297,7 @@ impl Omission {
         match self {
             // These hide only the loss of acknowledged data, which `--integrity` permits.
             LateOutput | NoCheck | IgnoresAcknowledgements | ShowsNoChange | ShowsNoLoss
-            | NoLaterSave
+            | NoLaterSave | CheckNeverSaves(_)
             | PrintsEarly | SavesAfterLastLine | SavesAfterLine | IgnoresLines
             | IgnoresLaterAcknowledgements => {
                 tests_durability.then_some(GapClass::Blind)
@@ -287,7 +305,7 @@ impl Omission {
             HiddenStates { .. } | SavesElsewhere { .. } | OpensNothing { .. } | NoReference | NoOldFiles | NoOldFileChanged
             | IgnoresNewFiles(_) | Files(..) | RecoveriesInProcess | RecoveryUnseen | RecoveryFailed
             | RecoveryAsynchronous | LaterSavesUnlike | RestartAfterKillUnlike | LaterSavesRepeat
-            | LaterRunFails(_) | LaterRunRefuses(_)
+            | LaterRunFails(_) | LaterRunRefuses(_) | TempFilesUnlike(_) | FailsBesideTempFiles { .. }
             | LaterSavesChangeOutside(_) | LaterSavesUnrecorded(_) | NoFaultTarget(_) | FaultsInSetup
             | NotRepeatable(_) | FailsWithoutFault | RestartRejected | RestartFails | RestartHangs
             | SkippedLine | RestartUnlike | RefusedAfterFault(_) | UnseenStores | UnknownClasses => Some(GapClass::Blind),

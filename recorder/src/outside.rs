@@ -1,7 +1,7 @@
 //! Looks at the system calls by which the recorded run reaches outside of its directory. The user has
 //! asked for that run, so it has no sandbox: only a change of an original is refused, and other
 //! changes make the test blind. This module also notes the locks within the directory, which no
-//! back end sees as an operation, and answers `statfs`.
+//! back end sees as an operation, follows the temporary files, and answers `statfs`.
 //!
 //! The calls come from the tracer, or from a `Listener`. In a later run, the sandbox gets the changes.
 
@@ -21,6 +21,7 @@ use crate::lock;
 use crate::originals::{CACHES, Originals, Stamp, is_in_cache, named};
 use crate::sandbox::{Sandbox, SandboxOptions, is_optional_cache};
 use crate::scratch::access::{Right, admit_all, follow_switch};
+use crate::temp_files::Tracker;
 use crate::tracee::changes::{Change, ReadLink, changes, read_real_link, resolve};
 use crate::tracee::{Call, Caller, in_modern_form};
 
@@ -50,6 +51,9 @@ struct Seen {
     locked: BTreeSet<PathBuf>,
     /// Some calls may not have been seen.
     is_blind: bool,
+    /// The path of a change could not be read.
+    has_hidden_change: bool,
+    temp_files: Option<Tracker>,
 }
 
 impl Outside {
@@ -94,6 +98,10 @@ impl Outside {
         admit_all(self.scratch(), Right::Enter)
     }
 
+    pub fn follow_temp_files(&self, tracker: Tracker) {
+        lock(&self.seen).temp_files = Some(tracker);
+    }
+
     pub fn set_blind(&self) {
         lock(&self.seen).is_blind = true;
     }
@@ -105,6 +113,9 @@ impl Outside {
             Some(_) => in_dir(path),
             None => read_real_link(path),
         };
+        if call.hides_process() {
+            return Some(0);
+        }
         follow_switch(call, self.scratch(), Right::Enter);
         let Call { number, args } = in_modern_form(call);
         if let libc::SYS_statfs | libc::SYS_fstatfs = number {
@@ -122,14 +133,19 @@ impl Outside {
                 return answer;
             }
         }
-        let mut changes = changes(caller, call, read_link);
+        let Ok(mut changes) = changes(caller, call, read_link) else {
+            let mut seen = lock(&self.seen);
+            seen.is_blind = true;
+            seen.has_hidden_change = true;
+            return None;
+        };
         changes.retain(|(_, change)| !matches!(change, Change::Link | Change::CreateUnnamed));
         let count = changes.len();
         changes.retain(|(path, _)| self.within(path).is_none());
         let mut seen = lock(&self.seen);
-        seen.is_blind |= caller.is_hidden.get();
         for (path, change) in &changes {
-            let before = path.symlink_metadata().ok().as_ref().map(Stamp::of);
+            let status = path.symlink_metadata().ok();
+            let before = status.as_ref().map(Stamp::of);
             let is_original = match (change, before) {
                 // The kernel has the exact error, which `mkdir -p` and `rm -f` depend on.
                 (Change::Create, Some(_))
@@ -143,6 +159,9 @@ impl Outside {
                 return Some(-i64::from(libc::EROFS));
             }
             seen.touched.entry(path.clone()).or_insert(before);
+            if let Some(tracker) = &mut seen.temp_files {
+                tracker.note(path, *change, status.as_ref());
+            }
             seen.replaced
                 .extend((*change == Change::Replace).then(|| path.clone()));
         }
@@ -219,6 +238,11 @@ impl Outside {
         changed.map(|(path, _)| path.clone()).collect()
     }
 
+    pub fn notes_on_temp_files(&self) -> Vec<String> {
+        let tracker = &lock(&self.seen).temp_files;
+        tracker.iter().flat_map(Tracker::notes).collect()
+    }
+
     pub fn notes(&self) -> Vec<String> {
         let changed = self.changed();
         let on_home = match &self.user {
@@ -240,7 +264,8 @@ impl Outside {
             .locked
             .iter()
             .map(|it| format!("{LOCKED}{}", it.display()));
-        [refusal, changed, no_data, crossed, on_home]
+        let hidden = seen.has_hidden_change.then(|| Note::Hidden.to_string());
+        [refusal, changed, no_data, crossed, on_home, hidden]
             .into_iter()
             .flatten()
             .chain(locked)

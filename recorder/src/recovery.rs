@@ -203,6 +203,7 @@ impl RecoveryRecorder<'_, '_> {
             &state.disk,
             names.as_ref(),
             LockAge::AfterReboot,
+            /* kill */ None,
             |dir, runner| files.run_in(dir.path(), runner, promised, limit),
         )?;
         if !self.checker.oracle.may_end_with(&seen.verdict, promised) {

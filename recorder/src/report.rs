@@ -19,6 +19,7 @@ use afterimage_disk::explain::{Coverage, Explained, Finding, GapClass};
 use afterimage_disk::shard::Shard;
 use serde::{Deserialize, Serialize};
 
+use crate::capture::notes::Note;
 use crate::omission::Omission;
 use crate::recording::Recording;
 use crate::recovery::SecondCrashes;
@@ -144,7 +145,9 @@ impl TestReport {
         let progress = &found.explained.progress;
         let failed_recovery = found.second.failed.as_ref();
         let not_exercised = recording.never_happened().into_iter();
-        let notes = recording.notes.keys().filter(|it| !it.starts_with(LOCKED));
+        let is_data =
+            |note: &str| note.starts_with(LOCKED) || Note::decode(note) == Some(Note::TempFile);
+        let notes = recording.notes.keys().filter(|note| !is_data(note));
         TestReport {
             recording: format!("{:#018x}", recording.fingerprint()),
             operations: operations(recording),

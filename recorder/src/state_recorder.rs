@@ -11,12 +11,13 @@ use afterimage_disk::recording::FileNames;
 
 use crate::capture::Changes;
 use crate::check::{CheckRunner, Executor, JobRecorder, LockAge, Trouble};
-use crate::layout::lay_out;
+use crate::layout::lay_out_with;
 use crate::originals::Originals;
 use crate::outside::Outside;
 use crate::recording::{Detail, Existing, FileId, Node, Op, Recording};
 use crate::run::{Backend, Capture, Dir, RecordError};
 use crate::sandbox::Refusal;
+use crate::temp_files::Kill;
 use crate::tmpdir;
 use crate::trace::Tracing;
 
@@ -90,26 +91,35 @@ impl<'a, 'c> StateRecorder<'a, 'c> {
 
     /// Calls `run` on a recorded directory with the files of `state`. With `names`, the files keep
     /// their IDs from the program's recording. The changes are `None` if ptrace has missed some.
+    /// With a `kill`, the run also finds the temporary files that it leaves.
     pub fn record<T>(
         &mut self,
         state: &SimFs,
         names: Option<&FileNames>,
         lock_age: LockAge,
+        kill: Option<&Kill>,
         run: impl FnOnce(&Dir<'_>, &mut CheckRunner<'c>) -> Result<T, Trouble>,
     ) -> Result<(T, Option<StateChanges>), Trouble> {
         let locks = &self.executor.files.locks;
         let aged = locks.aged(state, &state.entries(), lock_age);
         let state = aged.as_ref().unwrap_or(state);
-        let (mut before, data) = files(state, names);
+        let entries = match kill {
+            Some(_) => state.entries(),
+            None => tmpdir::visible_entries(state),
+        };
+        self.runner.follow_kill(kill, lock_age);
+        let (mut before, data) = files(state, entries.clone(), names);
         let has_tmpdir = self.recorded == Recorded::Program && tmpdir::is_recorded(self.program);
-        before.extend(has_tmpdir.then(|| Existing {
+        before.extend((has_tmpdir && kill.is_none()).then(|| Existing {
             path: tmpdir::NAME.to_owned(),
             mode: tmpdir::MODE,
             node: Node::Dir,
         }));
         let dir = self.capture.put(&before, data.clone()).map_err(trouble)?;
         if let Dir::Ptrace(traced, ..) = &dir {
-            lay_out(state, &self.program.rights(), dir.path()).map_err(Trouble::Play)?;
+            let rights = self.program.rights();
+            lay_out_with(state, entries, &rights, dir.path(), &mut |_, _, _| false)
+                .map_err(Trouble::Play)?;
             if has_tmpdir {
                 tmpdir::create_in(dir.path()).map_err(Trouble::Play)?;
             }
@@ -202,11 +212,14 @@ fn append(recording: &mut Recording, changes: Changes, new_details: Vec<Detail>)
 
 /// Converts a disk to the initial files of a recording, and the buffer that their extents point
 /// into. With `names`, files keep their IDs from the program's recording.
-fn files(disk: &SimFs, names: Option<&FileNames>) -> (Vec<Existing>, Arc<Vec<u8>>) {
+fn files(
+    disk: &SimFs,
+    entries: Vec<Entry>,
+    names: Option<&FileNames>,
+) -> (Vec<Existing>, Arc<Vec<u8>>) {
     let mut data = Vec::new();
     let mut seen = BTreeSet::new();
-    let entries = tmpdir::visible_entries(disk).into_iter();
-    let entries = entries.map(|Entry { path, id, kind }| {
+    let entries = entries.into_iter().map(|Entry { path, id, kind }| {
         let (default_mode, node) = match kind {
             Kind::Dir => (0o755, Node::Dir),
             Kind::File { len, .. } => {

@@ -107,7 +107,8 @@ impl Test {
         self
     }
 
-    /// Keeps [`Test::observe`] from running the program again after a crash.
+    /// Leaves the saves after a crash untested: [`Test::observe`] does not run the program again, and a
+    /// check of a log need not save.
     pub fn no_later_saves(mut self) -> Self {
         self.checking.later_saves = LaterSaves::Off;
         self

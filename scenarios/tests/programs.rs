@@ -11,6 +11,7 @@ mod fault_fixes;
 mod faults;
 mod fixes;
 mod foreign;
+mod hidden;
 mod home;
 mod isolation;
 mod kills;
@@ -31,6 +32,7 @@ mod sandbox;
 mod servers;
 mod shell;
 mod signals;
+mod temp_files;
 mod tmpdir;
 mod verdicts;
 

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::content::Bytes;
 use super::notes::Note;
@@ -16,6 +17,8 @@ pub const WHOLE_WRITE: usize = 1 << 20;
 pub struct Log {
     pub bytes: Bytes,
     pub events: Vec<Event>,
+    /// Their number, for those who can't lock the log.
+    pub event_count: Arc<AtomicUsize>,
     pub details: Vec<Detail>,
     /// Warnings for the user, each with the number of times it occurred.
     pub notes: BTreeMap<String, u64>,
@@ -122,6 +125,7 @@ impl Log {
             process: self.caller.process.as_deref().map(str::to_owned),
             continues,
         });
+        self.event_count.store(self.events.len(), Ordering::Relaxed);
     }
 
     /// Counts something that was refused, or that can't be recorded.

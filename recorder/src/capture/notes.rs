@@ -57,6 +57,9 @@ notes! {
         the tested disk instead",
     NoData = "not tested, because they hold no data (--allow-write): the changes of files outside of \
         the recorded directory:",
+    Hidden = "not seen: which files a process has changed that hides its memory, as after a change of \
+        user or when its program is not readable",
+    TempFile = "the program has the temporary file ",
 }
 
 impl Note {
@@ -74,10 +77,10 @@ impl Note {
         use Note::*;
         match self {
             LateOutput | LateMap | LargeMap | UnknownRange | OrderedBatch | Original
-            | CrossDevice | Uncollected | UnseenCompletion | Elsewhere => true,
+            | CrossDevice | Uncollected | UnseenCompletion | Elsewhere | Hidden => true,
             Ptrace | OnlyLibcSyncs | UnseenSyncs | NameNotUtf8 | TargetNotUtf8 | Device
             | LinkToSpecial | Whiteout | ExtendedAttribute | Outside | IoUring | Libaio
-            | NoData | Tmpdir | NeedsTerminal | NoTerminal | Home | RealHome => false,
+            | NoData | Tmpdir | NeedsTerminal | NoTerminal | Home | RealHome | TempFile => false,
         }
     }
 
@@ -87,6 +90,7 @@ impl Note {
         match self {
             LateMap | UnknownRange => "use --recorder ptrace",
             LargeMap => "use --recorder fuse",
+            Hidden => "make the program readable, or run the test with CAP_SYS_PTRACE",
             OrderedBatch | Uncollected | UnseenCompletion => {
                 "use --recorder ptrace, which makes the program fall back to ordinary calls"
             }

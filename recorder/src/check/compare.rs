@@ -36,7 +36,7 @@ pub struct Checking {
     pub(crate) later_saves: LaterSaves,
 }
 
-/// Whether [`Comparison::Observe`] runs the program again on crash states.
+/// Whether the saves after a crash are tested. [`Comparison::Observe`] runs the program again for that.
 #[derive(Debug, Clone, Default)]
 pub(crate) enum LaterSaves {
     #[default]

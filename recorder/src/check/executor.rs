@@ -16,10 +16,11 @@ use super::runner::Method;
 use super::state_dir::StateDir;
 use super::states::{Slot, StateFiles};
 use super::verdicts::Verdicts;
-use super::{Budget, Check, CheckRunner, Checking, Explore, Trouble, View};
+use super::{Budget, Check, CheckRunner, Checking, Explore, LockAge, Trouble, View};
 use crate::lock;
 use crate::recording::Recording;
 use crate::sandbox::Refusal;
+use crate::temp_files::Kill;
 use crate::tmpdir;
 
 pub(crate) struct Executor<'a> {
@@ -130,6 +131,31 @@ impl<'a> Executor<'a> {
         let (seen, _) =
             self.with_slot(|slot| self.files.run(slot, disk, &entries, acknowledged, limit))?;
         Ok(seen.verdict.is_ok())
+    }
+
+    /// The check's message, if it fails on the files of a kill only beside the temporary files.
+    pub fn failure_by_temp_files(
+        &self,
+        disk: &SimFs,
+        acknowledged: usize,
+        kill: &Kill,
+    ) -> Result<Option<String>, Trouble> {
+        let entries = tmpdir::visible_entries(disk);
+        let limit = self.explore.check_limit;
+        let run = |kill| {
+            self.with_slot(|slot| {
+                slot.runner.follow_kill(kill, LockAge::AfterReboot);
+                let result = self.files.run(slot, disk, &entries, acknowledged, limit);
+                slot.runner.follow_kill(None, LockAge::AfterReboot);
+                Ok(result?.0.verdict)
+            })
+        };
+        if !self.budget.has_time() || run(Some(kill))?.is_ok() || run(None)?.is_err() {
+            return Ok(None);
+        }
+        let known = &self.explore.known;
+        let message = run(Some(kill))?.err().map(|failure| failure.message);
+        Ok(message.filter(|message| !known.iter().any(|text| message.contains(text))))
     }
 
     /// After the search: whether the verdicts do not seem to depend on the files.

@@ -1,4 +1,5 @@
-//! Shows a written check files that lack acknowledged data, to learn whether it would notice a loss.
+//! Shows a written check files that lack acknowledged data, to learn whether it would notice a loss. It
+//! also gets the temporary files that a kill leaves, which no crash state has.
 //!
 //! A check that works rejects the initial files once a save is acknowledged, and the files of that
 //! first save once another is. Several lines are tried, because the program may delete what it has saved.
@@ -9,8 +10,9 @@ use super::Trouble;
 use super::executor::Executor;
 use super::observe::kind_of;
 use crate::omission::Omission;
+use crate::originals::named;
 use crate::recording::{Player, Recording, prepare};
-use crate::tmpdir;
+use crate::{temp_files, tmpdir};
 
 /// The check is tried after so many of the first printed lines, and of the last ones.
 const PROBED_LINES_MAX: usize = 8;
@@ -60,6 +62,28 @@ pub(super) fn ignored_lines(
         }
     }
     Ok(gap)
+}
+
+/// The gap, if the check fails when it finds the temporary files of a kill.
+pub(super) fn stale_temp_files(
+    executor: &Executor<'_>,
+    recording: &Recording,
+) -> Result<Option<Omission>, Trouble> {
+    let kills = temp_files::kills(recording).into_iter();
+    for kill in kills.filter(|kill| !kill.files.is_empty()) {
+        let disk = prepare(recording, Profile::EXT4_ORDERED).map_err(Trouble::Play)?;
+        let mut player = Player::new(recording, &disk).map_err(Trouble::Play)?;
+        for event in 0..kill.at {
+            player.play_event(event).map_err(Trouble::Play)?;
+        }
+        let events = recording.events[..kill.at].iter();
+        let printed = events.filter(|event| event.op.is_print()).count();
+        if let Some(message) = executor.failure_by_temp_files(&disk, printed, &kill)? {
+            let names = named(kill.names.iter());
+            return Ok(Some(Omission::FailsBesideTempFiles { names, message }));
+        }
+    }
+    Ok(None)
 }
 
 fn contents(disk: &SimFs) -> Vec<(String, Kind)> {

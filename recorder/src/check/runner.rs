@@ -18,13 +18,14 @@ use super::message::Rejection;
 use super::observe::{self, Observation, Observer, Output};
 use super::process::{deadline_after, failure_in, failure_or, failure_with, wait};
 use super::server::{Answer, Server};
-use super::{Check, Trouble, Verdict};
+use super::{Check, LockAge, Trouble, Verdict};
 use crate::listener::call_in_sandbox;
 use crate::recording::{End, Recording};
 use crate::run::{Workplace, print_at_once};
 use crate::sandbox::Sandbox;
 use crate::supervisor::Supervisor;
 use crate::sys::now;
+use crate::temp_files::{Kill, Restored, TempFile};
 use crate::{home, mount, tmpdir};
 
 /// What is run on each state.
@@ -61,6 +62,9 @@ pub(crate) struct CheckRunner<'a> {
     library: Option<PathBuf>,
     /// The process of a `Check::Server`, which is kept running between states.
     server: Option<Server>,
+    /// What a command finds of a killed program outside of its directory.
+    temp_files: Vec<TempFile>,
+    temp_file_age: LockAge,
     pub(super) job: Job,
 }
 
@@ -76,8 +80,16 @@ impl<'a> CheckRunner<'a> {
             environment,
             library,
             server: None,
+            temp_files: Vec::new(),
+            temp_file_age: LockAge::AfterReboot,
             job,
         }
+    }
+
+    /// From now on, each command finds the temporary files of this kill. No other may run beside it.
+    pub fn follow_kill(&mut self, kill: Option<&Kill>, age: LockAge) {
+        self.temp_files = kill.map_or_default(|kill| kill.files.clone());
+        self.temp_file_age = age;
     }
 
     /// `printed`: the program's output up to the crash. `acks`: a file with the same lines.
@@ -327,9 +339,10 @@ impl<'a> CheckRunner<'a> {
         dir: &Path,
         check: impl FnOnce(Option<&Path>) -> io::Result<T>,
     ) -> io::Result<T> {
-        if let Some(sandbox) = self.sandbox() {
-            sandbox.clear_tmpdir()?;
-        }
+        let sandbox = self.sandbox().map(Arc::as_ref);
+        sandbox.map_or(Ok(()), Sandbox::clear_tmpdir)?;
+        let age = self.temp_file_age.duration();
+        let _restored = Restored::new(&self.temp_files, age, sandbox)?;
         match &self.job.view {
             Some(view) => view.with(dir, check),
             None => check(None),

@@ -6,7 +6,7 @@
 //! Other files keep their times, because programs such as git and make store or compare them.
 
 use std::collections::BTreeSet;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use afterimage_disk::__private::{backdate, is_named_like_a_lock};
 use afterimage_disk::disk::{Entry, SimFs};
@@ -21,6 +21,15 @@ pub(crate) enum LockAge {
     AfterReboot,
     /// Its holder was killed just now.
     Fresh,
+}
+
+impl LockAge {
+    pub fn duration(self) -> Duration {
+        match self {
+            LockAge::AfterReboot => Duration::from_secs(REBOOT_S.unsigned_abs()),
+            LockAge::Fresh => Duration::ZERO,
+        }
+    }
 }
 
 /// The paths that are named like a lock, and that the program removes again.

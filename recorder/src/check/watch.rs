@@ -19,6 +19,8 @@ pub(super) struct Uses {
     pub opened: bool,
     /// It may have other bytes now.
     pub written: bool,
+    /// It was certainly written or truncated. For a directory: a file in it was.
+    pub modified: bool,
     /// It may have other attributes or names, or is gone.
     pub altered: bool,
 }
@@ -57,7 +59,11 @@ impl Watch {
     pub fn add_directories(&self, dir: &Path, entries: &[Entry]) -> bool {
         let dirs = entries.iter().filter(|entry| entry.kind == Kind::Dir);
         let mut dirs = std::iter::once("").chain(dirs.map(|entry| &*entry.path));
-        let uses = WatchFlags::OPEN | WatchFlags::CREATE | WatchFlags::MOVE | WatchFlags::DELETE;
+        let uses = WatchFlags::OPEN
+            | WatchFlags::MODIFY
+            | WatchFlags::CREATE
+            | WatchFlags::MOVE
+            | WatchFlags::DELETE;
         dirs.all(|path| add_watch(&self.events, dir.join(path), uses).is_ok())
     }
 
@@ -79,6 +85,7 @@ impl Watch {
                 let uses = self.uses.entry(watch).or_default();
                 uses.opened |= what.contains(ReadFlags::OPEN);
                 uses.written |= what.intersects(ReadFlags::MODIFY | ReadFlags::CLOSE_WRITE);
+                uses.modified |= what.contains(ReadFlags::MODIFY);
                 uses.altered |= what.intersects(ReadFlags::ATTRIB | ReadFlags::MOVE_SELF);
             }
         }

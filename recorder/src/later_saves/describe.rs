@@ -50,7 +50,9 @@ pub(super) fn finding(recording: &Recording, state: &Sampled, harmed: &Harmed) -
         diagnostic.note("note", text);
     }
     let new = state.leftovers.iter().filter(|(_, how)| how.is_new());
-    let new = Vec::from_iter(new.map(|(path, _)| path.as_str()));
+    let temporary = state.temp_files.iter().flat_map(|kill| &kill.names);
+    let new = temporary.chain(new.map(|(path, _)| path));
+    let new = Vec::from_iter(new.map(String::as_str));
     let is_in_log = matches!(state.last_event, LastEvent::Append | LastEvent::FirstRecord);
     if !new.is_empty() && (is_kill || !is_in_log) {
         diagnostic.note("left behind", originals::named(new.iter()));

@@ -4,7 +4,7 @@
 //!   run shows what the program means to do: all other files are those of a killed program. So it
 //!   decides whether a restart may fail, and whether it may remove data.
 //! - A *control* starts on files that show the same data as the crash state, and that no crash has
-//!   torn. It shows what the restart has to save.
+//!   torn. It shows what the restart has to save. Neither of the two finds any temporary files.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,6 +22,7 @@ use crate::check::{Checker, Explore, LockAge};
 use crate::faults::{Saved, Saves};
 use crate::omission::Omission;
 use crate::recording::Recording;
+use crate::temp_files::Kill;
 
 pub(super) enum Outcome {
     /// The state is wrong before any further save. The search of crash states reports it.
@@ -71,9 +72,10 @@ pub(super) enum Harm {
     NoRestart,
 }
 
-/// The runs so far, by the hash of the files that they started on, the age of their locks, and their
-/// number among such runs. A control is often a state of the sample too.
-pub(super) type Runs = BTreeMap<(u64, LockAge, Round), Arc<Rerun>>;
+/// The runs so far, by the hash of the files that they started on, the age of their locks, the kill
+/// whose temporary files they found, and their number among such runs. A control is often a state of
+/// the sample too.
+pub(super) type Runs = BTreeMap<(u64, LockAge, Option<usize>, Round), Arc<Rerun>>;
 
 /// The number of a run among those on the same files, from 0.
 type Round = usize;
@@ -119,10 +121,17 @@ impl<'a> Judge<'a, '_> {
     }
 
     /// A supervisor restarts a killed program before its lock expires. The program may then wait or
-    /// fail, but not report a save that it skips. Waiting is slow, so only one kill is tried like that.
+    /// fail, but not report a save that it skips. Waiting is slow, so only one kill is tried like that
+    /// for the locks in the directory, and one for the temporary files.
     fn harm_of_fresh_locks(&mut self, state: &Sampled) -> Result<Option<Box<Harmed>>, Stop> {
-        let is_tried = self.runs.keys().any(|(_, age, _)| *age == LockAge::Fresh);
-        if is_tried || state.tear != Tear::None || !self.rerunner.has_locks(&state.disk) {
+        let is_tried = self.runs.keys().any(|(_, age, kill, _)| {
+            *age == LockAge::Fresh && kill.is_some() == state.temp_files.is_some()
+        });
+        let has_locks = match &state.temp_files {
+            Some(kill) => kill.leaves_lock(),
+            None => self.rerunner.has_locks(&state.disk),
+        };
+        if is_tried || state.tear != Tear::None || !has_locks {
             return Ok(None);
         }
         self.lock_age = LockAge::Fresh;
@@ -224,6 +233,9 @@ impl<'a> Judge<'a, '_> {
     where
         'a: 's,
     {
+        if state.temp_files.is_some() {
+            return Ok(vec![&state.disk]);
+        }
         let data = view(self.checker, &state.disk)?;
         let files = files_of(&state.disk);
         let around = match state.last_event {
@@ -426,7 +438,13 @@ impl<'a> Judge<'a, '_> {
     }
 
     fn control(&mut self, files: &SimFs, round: Round) -> Result<Arc<Rerun>, Stop> {
-        self.run(files, round, /* retries */ false, LockAge::AfterReboot)
+        self.run(
+            files,
+            round,
+            /* retries */ false,
+            LockAge::AfterReboot,
+            /* kill */ None,
+        )
     }
 
     /// A user tries again after an error. The failed save may have buried the torn record, so that
@@ -437,6 +455,7 @@ impl<'a> Judge<'a, '_> {
             round,
             /* retries */ state.tear != Tear::None,
             self.lock_age,
+            state.temp_files.as_ref(),
         )
     }
 
@@ -446,8 +465,14 @@ impl<'a> Judge<'a, '_> {
         round: Round,
         retries: bool,
         lock_age: LockAge,
+        kill: Option<&Kill>,
     ) -> Result<Arc<Rerun>, Stop> {
-        let key = (files.image_hash(), lock_age, round);
+        let key = (
+            files.image_hash(),
+            lock_age,
+            kill.map(|kill| kill.at),
+            round,
+        );
         if let Some(known) = self.runs.get(&key) {
             return Ok(known.clone());
         }
@@ -458,7 +483,7 @@ impl<'a> Judge<'a, '_> {
             let usual = successes.map(|run| run.duration).min().unwrap_or_default();
             limit = limit.saturating_add(usual).saturating_mul(2);
         }
-        let rerun = Arc::new(self.rerunner.run(files, limit, retries, lock_age)?);
+        let rerun = Arc::new(self.rerunner.run(files, limit, retries, lock_age, kill)?);
         self.runs.insert(key, rerun.clone());
         Ok(rerun)
     }

@@ -16,6 +16,7 @@ use crate::faults::{Point, Saves, moment, moments};
 use crate::omission::Omission;
 use crate::recording::{End, Recording};
 use crate::state_recorder::{Recorded, StateRecorder};
+use crate::temp_files::Kill;
 
 /// How a run ends. The order is that of the comparisons.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -161,6 +162,7 @@ impl<'a, 'c> Rerunner<'a, 'c> {
         limit: Duration,
         retries: bool,
         lock_age: LockAge,
+        kill: Option<&Kill>,
     ) -> Result<Rerun, Stop> {
         let budget = self.checker.budget;
         let start = view(self.checker, disk)?;
@@ -168,12 +170,17 @@ impl<'a, 'c> Rerunner<'a, 'c> {
         let overrun = overrun.ok_or(Stop::OutOfTime)?;
         let allowed = limit.min(budget.left().saturating_add(overrun));
         let has_timed_out = |run: &ProgramRun| run.end == Some(End::Stopped);
-        let mut attempt = self.attempt(disk, allowed, lock_age)?;
+        let mut attempt = self.attempt(disk, allowed, lock_age, kill)?;
         let mut first_exit = None;
         if retries && !self.has_succeeded(&attempt.run) && !has_timed_out(&attempt.run) {
             let left = self.endings(&attempt)?.remove(0).disk;
             let first = attempt.run;
-            attempt = self.attempt(&left, allowed.saturating_sub(first.duration), lock_age)?;
+            attempt = self.attempt(
+                &left,
+                allowed.saturating_sub(first.duration),
+                lock_age,
+                kill,
+            )?;
             attempt.run.duration += first.duration;
             first_exit = Some(first.ending);
         }
@@ -201,11 +208,12 @@ impl<'a, 'c> Rerunner<'a, 'c> {
         disk: &SimFs,
         limit: Duration,
         lock_age: LockAge,
+        kill: Option<&Kill>,
     ) -> Result<Attempt, Stop> {
         let (program, recording) = (self.program, self.recording);
         let ((run, seen_at), changes) = self.executor.alone(|| {
             self.states
-                .record(disk, /* names */ None, lock_age, |dir, runner| {
+                .record(disk, /* names */ None, lock_age, kill, |dir, runner| {
                     let output = dir.output().map_err(Trouble::Play)?;
                     let run = runner.program(program, recording, dir.path(), &output, limit)?;
                     Ok((run, runner.seen(dir.path()).display().to_string()))

@@ -3,6 +3,7 @@
 //! A run of the program costs much more than a check, so the sample is small. It has kills at
 //! acknowledgements, and crashes that interrupt one operation and keep all earlier ones. Crashes
 //! that leave the same kind of files have the same [`Signature`], and only the first is taken.
+//! Some more kills follow if the program has temporary files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -12,10 +13,11 @@ use afterimage_disk::explain::{Crash, Effect};
 use afterimage_disk::recording::{By, Outline, role};
 
 use super::leftovers::{Files, Leftover, files_of, leftovers};
-use crate::faults::{Moment, moments};
+use crate::faults::{Moment, moment, moments};
 use crate::recording::{Op, Recording};
+use crate::temp_files::{self, Kill};
 
-const SECTOR: u64 = 512;
+pub(super) const SECTOR: u64 = 512;
 const PAGE: u64 = 4096;
 /// At most this many kinds of operation are interrupted.
 const KINDS_MAX: usize = 48;
@@ -63,6 +65,8 @@ pub(super) struct Sampled {
     pub before: SimFs,
     pub after: SimFs,
     pub leftovers: Vec<(String, Leftover)>,
+    /// Set if the crash is tried for the temporary files that it leaves.
+    pub temp_files: Option<Kill>,
 }
 
 impl Sampled {
@@ -76,6 +80,7 @@ impl Sampled {
             before: self.before.fork(),
             after: self.after.fork(),
             leftovers: self.leftovers.clone(),
+            temp_files: self.temp_files.clone(),
             ..*self
         }
     }
@@ -140,7 +145,34 @@ impl Sampler<'_> {
         put_in_order(&mut interrupted);
         interrupted.truncate(CRASHES_MAX);
         let kills = self.kills_at_acknowledgements(saves).into_iter();
-        Ok(kills.chain(interrupted).collect())
+        let mut all = Vec::from_iter(kills.chain(interrupted));
+        for kill in temp_files::kills(self.recording) {
+            all.push(self.with_temp_files(kill)?);
+        }
+        Ok(all)
+    }
+
+    fn with_temp_files(&self, kill: Kill) -> io::Result<Sampled> {
+        let Moment {
+            disk, acknowledged, ..
+        } = moment(self.recording, self.profile, kill.at)?;
+        let at_exit = files_of((self.reference)(usize::MAX));
+        let (last_event, path) = match self.recording.events[kill.at - 1].op {
+            Op::Print { .. } => (LastEvent::Acknowledgement, &*kill.names[0]),
+            _ => (LastEvent::Other, &*self.outline.steps[kill.at - 1].path),
+        };
+        Ok(Sampled {
+            crash: Crash::kill(self.profile, kill.at),
+            tear: Tear::None,
+            last_event,
+            path: path.to_owned(),
+            acknowledged,
+            before: disk.fork(),
+            after: disk.fork(),
+            leftovers: leftovers(&files_of(&disk), &at_exit, &at_exit),
+            disk,
+            temp_files: Some(kill),
+        })
     }
 
     /// Their leftovers are what a clean exit would have changed. Later kills come first.
@@ -172,6 +204,7 @@ impl Sampler<'_> {
                 before: disk.fork(),
                 after: disk.fork(),
                 leftovers,
+                temp_files: None,
             };
             if signatures.insert(Signature::of(&kill, Phase::Early)) {
                 kills.push(kill);
@@ -276,6 +309,7 @@ impl Sampler<'_> {
                 before: before.disk.fork(),
                 after: after.disk.fork(),
                 leftovers: leftovers(&files, &at_last, &at_next),
+                temp_files: None,
             });
             seen.push(files);
         }
@@ -299,6 +333,15 @@ impl Sampler<'_> {
             LastEvent::Other
         }
     }
+}
+
+/// Whether a power cut can leave a part of what this event writes.
+pub(super) fn can_tear(recording: &Recording, profile: Profile, event: usize) -> io::Result<bool> {
+    let before = moment(recording, profile, event)?;
+    let after = moment(recording, profile, event + 1)?;
+    let untorn = [files_of(&before.disk), files_of(&after.disk)];
+    let mut crashes = tears(&after, profile).into_iter();
+    Ok(crashes.any(|(_, crash)| !untorn.contains(&files_of(&after.after(&crash)))))
 }
 
 /// The crashes at this moment that keep everything but a part of the last operation.

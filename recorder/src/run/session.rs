@@ -28,6 +28,7 @@ use crate::recording::{BackedRecording, Detail, Disks, End, Existing, Recording}
 use crate::sandbox::{Sandbox, SandboxError, SandboxOptions};
 use crate::scratch::access::is_root;
 use crate::source::Sampler;
+use crate::temp_files::Tracker;
 use crate::tmpdir;
 use crate::{lock, sys};
 
@@ -224,6 +225,10 @@ impl Recorder {
         // Drops the setup's events. The files that it left are the recording's initial state.
         let before = dir.with_tree(|tree| tree.restart()).unwrap_or_default();
         let outside = self.outside(namesakes(&before, &from).chain(originals()), &dir, user)?;
+        if self.recorded_run.is_some() {
+            let events = dir.with_tree(|tree| tree.log.event_count.clone());
+            outside.follow_temp_files(Tracker::new(events, &tmpdir_of(program)));
+        }
         let text = |word: &OsString| word.to_string_lossy().into_owned();
         Ok(Some(Session {
             recorder: self,
@@ -364,9 +369,7 @@ impl Session<'_> {
     /// Whether a rename from or to `$TMPDIR` has failed that works without the recorder. With
     /// several disks, nothing says which of them has that directory.
     pub(crate) fn needs_tmpdir(&self, program: &Program) -> io::Result<bool> {
-        let own = program.environment.iter().rfind(|it| it.0 == "TMPDIR");
-        let dir = own.map_or_else(std::env::temp_dir, |(_, dir)| dir.into());
-        let dir = tmpdir::on_filesystem_of(&relative_to(program)?, &dir);
+        let dir = tmpdir::on_filesystem_of(&relative_to(program)?, &tmpdir_of(program));
         Ok(self.disks.is_empty() && dir.is_some_and(|dir| self.outside.has_crossed_to(&dir)))
     }
 
@@ -412,6 +415,11 @@ impl Session<'_> {
             end: self.end,
         };
         recording.set_details(&details);
+        // The notes of a program that has changed nothing are all printed.
+        if !super::is_idle(&recording) {
+            let notes = self.outside.notes_on_temp_files().into_iter();
+            recording.notes.extend(notes.map(|note| (note, 1)));
+        }
         // A program that failed may not have got to its disks, and its failure is the error to report.
         if let Err(error) = recording.set_disks(&self.disks)
             && recording.end != End::Stopped
@@ -424,6 +432,14 @@ impl Session<'_> {
             None => recording.into(),
         })
     }
+}
+
+fn tmpdir_of(program: &Program) -> PathBuf {
+    let own = program
+        .environment
+        .iter()
+        .rfind(|(name, _)| name == "TMPDIR");
+    own.map_or_else(std::env::temp_dir, |(_, dir)| dir.into())
 }
 
 fn relative_to(program: &Program) -> io::Result<PathBuf> {

@@ -184,7 +184,8 @@ pub struct SearchArgs {
     pub rule: super::OldOrNewArgs,
     #[command(flatten)]
     pub io: super::FaultArgs,
-    /// With --observe, do not run the program again after a crash to test what it saves then
+    /// Do not test what is saved after a crash: --observe does not run the program again, and a check
+    /// of a log need not save
     #[arg(long)]
     pub no_later_saves: bool,
     #[command(flatten)]

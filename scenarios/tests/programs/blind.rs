@@ -306,3 +306,56 @@ fn old_or_new_must_be_asked_for_if_it_ignores_a_line_or_a_new_file() {
     assert_sees(&shell, "--copy f", &program("echo saved >&2"));
     assert_sees(&shell, "--copy f --caches g", &program("echo > g"));
 }
+
+#[test]
+fn a_check_that_rejects_the_initial_files_must_not_hide_their_loss() {
+    require!(recorder());
+    let shell = Shell::new();
+    shell.script("migrated", "#!/bin/sh\ngrep -q data $1/f\n");
+    let options = "--setup 'echo data > old' --check ./migrated";
+    let write = |script| shell.script("program", &format!("#!/bin/sh\n{SAVE}\n{script}\n"));
+    for early in [
+        "rm old; save data; echo done",
+        ": > old; save data; rm old; sync .; echo done",
+    ] {
+        write(early);
+        assert_blind(&shell, options, "./program", "before the start");
+    }
+    write("save data; rm old; sync .; echo done");
+    assert_sees(&shell, options, "./program");
+}
+
+#[test]
+fn a_check_of_a_log_that_a_crash_can_tear_must_save() {
+    require!(recorder());
+    let shell = Shell::new();
+    let reads = "#!/bin/sh\n[ $(grep -ac '>$' $1/log) -ge $(wc -l < $2) ] || exit";
+    shell.script("reads", reads);
+    shell.script("opens", &format!("{reads}\n: >> $1/log"));
+    shell.script("saves", &format!("{reads}\necho '<new>' >> $1/log"));
+    let write = |add: &str| {
+        let script = format!("for i in 1 2; do {add}; sync log; echo saved; done");
+        shell.script("program", &format!("#!/bin/sh\n{script}\n"));
+    };
+    let options = |more| format!("--setup ': > log' --check ./{more}");
+    for add in [
+        "printf '<' >> log; echo '>' >> log",
+        "printf '<%900s>\\n' x >> log",
+    ] {
+        write(add);
+        assert_blind(
+            &shell,
+            &options("reads"),
+            "./program",
+            "tears the end of log",
+        );
+    }
+    assert_blind(&shell, &options("opens"), "./program", "never writes");
+    for seeing in ["saves", "reads --no-later-saves", "reads --integrity"] {
+        assert_sees(&shell, &options(seeing), "./program");
+    }
+    // btrfs writes a small record whole, and the check does not read the messages.
+    write("echo '<>' >> log; printf %900s >> messages");
+    shell.test(&options("reads --level 1 --profile btrfs"), "./program", 0);
+    assert_blind(&shell, &options("reads"), "./program", "the end of log:");
+}

@@ -119,7 +119,7 @@ fn an_ignored_short_write_is_reported_and_can_be_repeated() {
 #[test]
 fn an_append_that_fits_into_its_block_is_cut_short_too() {
     require!(recorder());
-    let options = "--setup 'echo a > log' --check ./no-hole --faults full --require-complete";
+    let options = "--setup 'echo a > log' --check ./no-hole --no-later-saves --faults full --require-complete";
     let append = "echo second >> log";
     let report = test(&format!("{append}; sync log; echo 9"), options, 1);
     assert_eq!(findings(&report), ["wrong-result: write log"]);
@@ -201,7 +201,7 @@ fn failed_syncs_that_are_ignored_or_retried_lose_data() {
 fn a_restart_must_not_build_on_the_pages_of_a_failed_sync() {
     require!(recorder());
     let append = |len| format!("set -e; printf %{len}s >> log; sync log; wc -c < log");
-    let options = format!("{APPENDS} --faults fsync");
+    let options = format!("{APPENDS} --no-later-saves --faults fsync");
     let report = test(&append(5000), &options, 1);
     assert_eq!(findings(&report), ["power-cut: fsync log"]);
     let then = report["io_faults"]["findings"][0]["then"].to_string();

@@ -166,7 +166,10 @@ fn the_report_says_so_if_the_options_leave_out_later_saves() {
     require!(recorder());
     let appends = shell(JSONL, &twice(ADD_JSON));
     let warning = "Not tested: saving after a crash tears the end of log";
-    for options in ["--check ./count", "--observe ./show --no-later-saves"] {
+    for options in [
+        "--check ./count --no-later-saves",
+        "--observe ./show --no-later-saves",
+    ] {
         assert_has(&test(&appends, options, 0).0, &[warning]);
         let replaces = shell("cat log", &twice(REPLACE));
         let (text, report) = test(&replaces, options, 0);

@@ -1,0 +1,338 @@
+//! The *temporary files* of a program: the entries that it creates outside of the tested directory, and
+//! removes again. They hold no data, but a kill leaves them, and a lock among them can stop the next run.
+//!
+//! No rule tells a lock from a scratch file. So the recording notes when each of them existed, and some
+//! runs after a kill find them all. A file with a random name then makes no difference.
+
+#![allow(clippy::disallowed_methods)] // Real programs, real files.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::fs::{self, Metadata, Permissions};
+use std::io;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown, symlink};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, UNIX_EPOCH};
+
+use afterimage_disk::__private::Remedy;
+use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps, mknodat, utimensat};
+use serde::{Deserialize, Serialize};
+
+use crate::capture::node::now;
+use crate::capture::notes::Note;
+use crate::recording::{Op, Recording};
+use crate::sandbox::Sandbox;
+use crate::scratch::access::is_root;
+use crate::scratch::remove_entry;
+use crate::tmpdir;
+use crate::tracee::changes::Change;
+
+/// At most this many kills are tried for their temporary files.
+const KILLS_MAX: usize = 4;
+/// A lock names its holder in no more bytes than this.
+const LOCK_LEN_MAX: u64 = 256;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct TempFile {
+    path: PathBuf,
+    /// The rest of the path, if it is below the recorded run's `$TMPDIR`.
+    in_tmpdir: Option<PathBuf>,
+    /// With the file's type.
+    mode: u32,
+    uid: u32,
+    gid: u32,
+    /// What a lock contains, or the target of a link. Another file may hold a secret, so it is empty.
+    content: String,
+}
+
+/// The entry is there after each of the events `from..to`, counted from 0.
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+struct Lifetime {
+    from: usize,
+    to: usize,
+}
+
+/// What a note of the recording holds.
+#[derive(Serialize, Deserialize)]
+struct History {
+    #[serde(flatten)]
+    file: TempFile,
+    lifetimes: Vec<Lifetime>,
+}
+
+/// Follows the recorded run's changes outside of its directory.
+pub(crate) struct Tracker {
+    /// The number of events so far.
+    events: Arc<AtomicUsize>,
+    /// Without symbolic links.
+    tmpdir: Option<PathBuf>,
+    /// That number at the latest creation of each path.
+    created: BTreeMap<PathBuf, usize>,
+    removed: BTreeMap<PathBuf, History>,
+}
+
+impl Tracker {
+    pub fn new(events: Arc<AtomicUsize>, tmpdir: &Path) -> Self {
+        Tracker {
+            events,
+            tmpdir: tmpdir.canonicalize().ok(),
+            created: BTreeMap::new(),
+            removed: BTreeMap::new(),
+        }
+    }
+
+    /// A call is about to make this change. `status`: what is at the path now.
+    pub fn note(&mut self, path: &Path, change: Change, status: Option<&Metadata>) {
+        let events = self.events.load(Ordering::Relaxed);
+        match (change, status) {
+            (Change::Write | Change::Create | Change::Replace, None) => {
+                self.created.insert(path.to_owned(), events);
+            }
+            (Change::Remove, Some(status)) => {
+                // A file may have come with a directory that was renamed into place.
+                let from = path.ancestors().find_map(|above| self.created.get(above));
+                if let Some(&from) = from.filter(|from| **from < events) {
+                    self.note_removal(path, status, Lifetime { from, to: events });
+                }
+            }
+            _ => (),
+        }
+    }
+
+    fn note_removal(&mut self, path: &Path, status: &Metadata, lifetime: Lifetime) {
+        let tmpdir = self.tmpdir.as_ref();
+        let in_tmpdir = tmpdir.and_then(|dir| path.strip_prefix(dir).ok());
+        let file = TempFile {
+            path: path.to_owned(),
+            in_tmpdir: in_tmpdir.map(Path::to_owned),
+            mode: status.mode(),
+            uid: status.uid(),
+            gid: status.gid(),
+            content: content_of_lock(path, status).unwrap_or_default(),
+        };
+        let earlier = self.removed.remove(path);
+        let mut lifetimes = earlier.map_or_default(|history| history.lifetimes);
+        lifetimes.push(lifetime);
+        (self.removed).insert(path.to_owned(), History { file, lifetimes });
+    }
+
+    /// A path that is not UTF-8 has none.
+    pub fn notes(&self) -> impl Iterator<Item = String> {
+        let histories = self.removed.values().flat_map(serde_json::to_string);
+        histories.map(|history| format!("{}{history}", Note::TempFile))
+    }
+}
+
+fn content_of_lock(path: &Path, status: &Metadata) -> Option<String> {
+    if status.is_symlink() {
+        return path.read_link().ok()?.into_os_string().into_string().ok();
+    }
+    if !status.is_file() || status.len() > LOCK_LEN_MAX {
+        return None;
+    }
+    let content = fs::read_to_string(path).ok()?;
+    let is_process_id = content.trim().parse::<u32>().is_ok();
+    // A lock may be a directory, with its holder in a file.
+    let mut names = path.iter().rev().take(2);
+    (is_process_id || names.any(|name| is_lock(&name.to_string_lossy()))).then_some(content)
+}
+
+fn is_lock(name: &str) -> bool {
+    Remedy::for_lock(name).is_some()
+}
+
+/// A kill that leaves temporary files.
+#[derive(Clone)]
+pub(crate) struct Kill {
+    /// The number of events before it.
+    pub at: usize,
+    /// Each follows its directory. Those of a [`tmpdir`] on the recorded disk are not among them.
+    pub files: Vec<TempFile>,
+    /// The names of both kinds, for a report.
+    pub names: Vec<String>,
+}
+
+impl Kill {
+    pub fn leaves_lock(&self) -> bool {
+        self.names.iter().any(|name| is_lock(name))
+    }
+}
+
+/// One temporary file, in or outside of the recording's own disk.
+struct Candidate {
+    name: String,
+    file: Option<TempFile>,
+    lifetimes: Vec<Lifetime>,
+}
+
+/// A few kills that together leave as many of the temporary files as they can, the likely locks first.
+pub(crate) fn kills(recording: &Recording) -> Vec<Kill> {
+    let all = candidates(recording);
+    let is_left = |candidate: &Candidate, event: usize| {
+        let mut lifetimes = candidate.lifetimes.iter();
+        lifetimes.any(|life| (life.from..life.to).contains(&event))
+    };
+    let mut wanted = Vec::from_iter(&all);
+    // A name that is used again is not random.
+    wanted.sort_by_cached_key(|candidate| {
+        let lifetimes = &candidate.lifetimes;
+        let events: usize = lifetimes.iter().map(|life| life.to - life.from).sum();
+        Reverse((is_lock(&candidate.name), lifetimes.len() > 1, events))
+    });
+    let mut kills = Vec::new();
+    while let Some(first) = wanted.first().filter(|_| kills.len() < KILLS_MAX) {
+        let Lifetime { from, to } = first.lifetimes[0];
+        let acknowledgement = (from..to).find(|event| recording.events[*event].op.is_print());
+        let event = acknowledgement.unwrap_or(to - 1);
+        wanted.retain(|candidate| !is_left(candidate, event));
+        let left = all.iter().filter(|candidate| is_left(candidate, event));
+        kills.push(Kill {
+            at: event + 1,
+            files: Vec::from_iter(left.clone().filter_map(|left| left.file.clone())),
+            names: Vec::from_iter(left.map(|left| left.name.clone())),
+        });
+    }
+    kills
+}
+
+/// Each has a lifetime, and all lifetimes are within the recording.
+fn candidates(recording: &Recording) -> Vec<Candidate> {
+    let prefix = Note::TempFile.to_string();
+    let notes = recording.notes.keys();
+    let notes = notes.filter_map(|note| note.strip_prefix(&prefix));
+    let mut histories = Vec::from_iter(notes.flat_map(serde_json::from_str::<History>));
+    histories.sort_by(|a, b| a.file.path.cmp(&b.file.path));
+    let outside = histories
+        .into_iter()
+        .map(|History { file, lifetimes }| Candidate {
+            name: match &file.in_tmpdir {
+                Some(rest) => format!("$TMPDIR/{}", rest.display()),
+                None => file.path.display().to_string(),
+            },
+            file: Some(file),
+            lifetimes,
+        });
+    // An entry on the recorded disk is certainly there just before its removal.
+    let mut recorded: BTreeMap<&str, Vec<Lifetime>> = BTreeMap::new();
+    for (to, event) in recording.events.iter().enumerate().skip(1) {
+        if let Op::Unlink { path } | Op::RemoveDir { path } | Op::Rename { from: path, .. } =
+            &event.op
+            && tmpdir::contains(path)
+        {
+            let lifetimes = recorded.entry(path).or_default();
+            lifetimes.push(Lifetime { from: to - 1, to });
+        }
+    }
+    let recorded = recorded.into_iter().map(|(path, lifetimes)| Candidate {
+        name: path.replacen(tmpdir::NAME, "$TMPDIR", 1),
+        file: None,
+        lifetimes,
+    });
+    let mut all = Vec::from_iter(outside.chain(recorded));
+    all.retain_mut(|Candidate { lifetimes, .. }| {
+        lifetimes.retain(|life| life.from < life.to && life.to <= recording.events.len());
+        !lifetimes.is_empty()
+    });
+    all
+}
+
+/// Temporary files that were put back for one run. They are removed when this is dropped.
+pub(crate) struct Restored<'a> {
+    sandbox: Option<&'a Sandbox>,
+    /// The new entries whose directory was there before.
+    roots: Vec<PathBuf>,
+}
+
+impl<'a> Restored<'a> {
+    /// A program may have used `$TMPDIR` or a fixed path, so a file goes to both. It is left out where
+    /// something exists already, or where the run may create nothing: the run would find it so too.
+    pub fn new(
+        files: &[TempFile],
+        age: Duration,
+        sandbox: Option<&'a Sandbox>,
+    ) -> io::Result<Self> {
+        let tmpdir = sandbox.map_or_else(std::env::temp_dir, |sandbox| sandbox.tmpdir().into());
+        let mut restored = Restored {
+            sandbox,
+            roots: Vec::new(),
+        };
+        let mut created = Vec::new();
+        for file in files {
+            let in_tmpdir = file.in_tmpdir.as_ref();
+            let in_tmpdir = in_tmpdir.map(|rest| tmpdir.canonicalize().map(|dir| dir.join(rest)));
+            for path in in_tmpdir.transpose()?.iter().chain([&file.path]) {
+                if restored.claim(path) {
+                    file.create(path)?;
+                    created.push(path.clone());
+                }
+            }
+        }
+        // Afterwards, because a new entry changes the time of its directory.
+        let time = (now() - age).duration_since(UNIX_EPOCH).unwrap_or_default();
+        let time = Timespec::try_from(time).map_err(io::Error::other)?;
+        let times = Timestamps {
+            last_access: time,
+            last_modification: time,
+        };
+        for path in created {
+            utimensat(CWD, &path, &times, AtFlags::SYMLINK_NOFOLLOW)?;
+        }
+        Ok(restored)
+    }
+
+    /// Whether the path is free, and may be created together with its missing directories.
+    fn claim(&mut self, path: &Path) -> bool {
+        let is_missing = |above: &&Path| above.symlink_metadata().is_err();
+        let Some(root) = path.ancestors().take_while(is_missing).last() else {
+            return false;
+        };
+        let is_real_dir = |dir: &Path| {
+            dir.is_dir()
+                && dir.canonicalize().is_ok_and(|real| real == dir)
+                && rustix::fs::access(dir, rustix::fs::Access::WRITE_OK).is_ok()
+        };
+        let goes_up = path.iter().any(|name| name == "..");
+        let may_create = || self.sandbox.is_none_or(|sandbox| sandbox.permits_new(root));
+        if goes_up || !root.parent().is_some_and(is_real_dir) || !may_create() {
+            return false;
+        }
+        if !self.roots.iter().any(|known| root.starts_with(known)) {
+            self.roots.push(root.to_owned());
+        }
+        true
+    }
+}
+
+impl Drop for Restored<'_> {
+    fn drop(&mut self) {
+        for root in &self.roots {
+            // The run has removed most of them.
+            let _ = remove_entry(root);
+            if let Some(sandbox) = self.sandbox {
+                sandbox.disown(root);
+            }
+        }
+    }
+}
+
+impl TempFile {
+    fn create(&self, path: &Path) -> io::Result<()> {
+        fs::create_dir_all(path.parent().unwrap_or(path))?;
+        let kind = FileType::from_raw_mode(self.mode);
+        match kind {
+            FileType::Directory => fs::create_dir(path)?,
+            FileType::Symlink => symlink(&self.content, path)?,
+            FileType::Fifo | FileType::Socket => mknodat(CWD, path, kind, Mode::RUSR, 0)?,
+            _ => io::Write::write_all(&mut fs::File::create_new(path)?, self.content.as_bytes())?,
+        }
+        if is_root() {
+            lchown(path, Some(self.uid), Some(self.gid))?;
+        }
+        if kind != FileType::Symlink {
+            fs::set_permissions(path, Permissions::from_mode(self.mode & 0o777))?;
+        }
+        Ok(())
+    }
+}
