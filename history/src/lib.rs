@@ -42,7 +42,7 @@ pub mod __private {
     };
     pub use crate::log::{LogFinding, LogFlaw, LogHistory, LogVerdict};
     pub use crate::transactions::{
-        Anomaly, AnomalyKind, Isolation, IsolationVerdict, TransactionHistory,
+        Anomaly, AnomalyKind, Isolation, IsolationVerdict, ReadBack, TransactionHistory,
     };
 }
 

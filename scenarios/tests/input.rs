@@ -216,6 +216,11 @@ fn a_history_is_blind_unless_each_written_key_is_read_afterwards() {
         0,
         "no read has followed 1 acknowledged write",
     );
+    check(
+        &[put_a, get_a, put_a, put_a],
+        3,
+        "no read has followed 2 of 3 acknowledged writes",
+    );
 }
 
 #[test]

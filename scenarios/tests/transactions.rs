@@ -1,6 +1,6 @@
 //! Tests `afterimage check` on histories of transactions. The simulator's tests cover the anomalies.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::shell::Shell;
 
@@ -64,6 +64,34 @@ fn each_key_with_an_append_must_be_read_afterwards() {
         let gap = &shell.json(&format!("{CHECK} snapshot-isolation"), status)["gaps"][0];
         assert_eq!(gap["class"], class);
         assert!(output.contains(gap["text"].as_str().unwrap()), "{gap}");
+    }
+}
+
+#[test]
+fn an_append_that_the_last_read_lacks_does_not_pass_at_any_level() {
+    let shell = Shell::new();
+    let txn = |step: Value, is_final: bool| {
+        let entry = |kind| json!({"type": kind, "value": [step], "process": 0, "final": is_final});
+        format!("{}\n{}\n", entry("invoke"), entry("ok"))
+    };
+    let append = |element: u32| txn(json!(["append", "x", element]), false);
+    let read = |list: &[u32], is_final| txn(json!(["r", "x", list]), is_final);
+    let start = [append(1), append(2), read(&[1, 2], false)];
+    let stale = read(&[1], false);
+    for (end, weak_status, strict_status) in [
+        (stale.clone(), 3, 1),
+        (read(&[1], true), 1, 1),
+        (stale.clone() + &read(&[1, 2], false), 0, 1),
+        (read(&[1, 2], true) + &stale, 0, 1),
+        (append(3), 0, 0),
+    ] {
+        shell.put("h", &(start.concat() + &end));
+        for level in ["read-committed", "snapshot-isolation", "serializable"] {
+            let output = shell.text(&format!("{CHECK} {level}"), weak_status);
+            let is_missing = output.contains("the last reads lack 1 acknowledged append");
+            assert_eq!(is_missing, weak_status == 3, "{output}");
+        }
+        shell.text(&format!("{CHECK} strict-serializable"), strict_status);
     }
 }
 

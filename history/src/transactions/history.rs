@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+use super::Isolation;
 use crate::numbers::Numbers;
 use crate::parse::{
     bad_field, key_field, name_of, outcome, process, register_value, with_numerals,
@@ -54,6 +55,17 @@ pub(super) struct Element {
     pub is_intermediate: bool,
 }
 
+/// Whether the loss of an acknowledged write would have shown.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReadBack {
+    /// The last read of its key has it, or a read had to have it.
+    Checked,
+    /// No successful read of its key began later.
+    Unread,
+    /// The last read of its key began later and lacks it, but that read may be stale.
+    Missing,
+}
+
 pub struct TransactionHistory {
     pub unit: Unit,
     pub(crate) numbers: Numbers,
@@ -70,6 +82,11 @@ impl Transaction {
     pub fn acknowledged(&self) -> Option<usize> {
         let (position, done) = self.ended?;
         (done == Done::Ok).then_some(position)
+    }
+
+    /// Whether its reads must have each append that was acknowledged before it began.
+    fn must_be_fresh(&self, level: Isolation) -> bool {
+        self.is_final || level == Isolation::StrictSerializable
     }
 
     pub fn has_failed(&self) -> bool {
@@ -107,23 +124,60 @@ impl TransactionHistory {
         all.filter_map(Transaction::acknowledged).count()
     }
 
-    /// For each acknowledged append: its key, and whether a successful read of that key began later.
-    pub fn acknowledged_appends(&self) -> impl Iterator<Item = (&str, bool)> {
-        let mut last_reads = vec![0; self.keys.len()];
+    /// For each acknowledged append: its key, and what the reads that began later say about its loss.
+    pub fn acknowledged_appends(&self, level: Isolation) -> impl Iterator<Item = (&str, ReadBack)> {
+        let mut last_reads = vec![(0, &[][..]); self.keys.len()];
+        let mut last_fresh_reads = vec![0; self.keys.len()];
         for transaction in &self.transactions {
             for step in &transaction.steps {
-                if let (Step::Read { key, .. }, Some(_)) = (step, transaction.acknowledged()) {
-                    last_reads[*key] = transaction.invoked;
+                if let (Step::Read { key, list }, Some(_)) = (step, transaction.acknowledged()) {
+                    last_reads[*key] = (transaction.invoked, &list[..]);
+                    if transaction.must_be_fresh(level) {
+                        last_fresh_reads[*key] = transaction.invoked;
+                    }
                 }
             }
         }
-        self.elements.iter().filter_map(move |element| {
+        let mut is_shown = vec![false; self.elements.len()];
+        for id in last_reads.iter().flat_map(|(_, list)| *list) {
+            is_shown[*id] = true;
+        }
+        let elements = self.elements.iter().zip(is_shown);
+        elements.filter_map(move |(element, is_shown)| {
             let position = self.transactions[element.writer?].acknowledged()?;
-            Some((
-                &*self.keys[element.key].name,
-                position < last_reads[element.key],
-            ))
+            let read_back = if last_reads[element.key].0 < position {
+                ReadBack::Unread
+            } else if is_shown || position < last_fresh_reads[element.key] {
+                ReadBack::Checked
+            } else {
+                ReadBack::Missing
+            };
+            Some((&*self.keys[element.key].name, read_back))
         })
+    }
+
+    /// The keys to which the transaction that was invoked at this position appends.
+    pub fn appended_keys_at(&self, invoked: usize) -> impl Iterator<Item = &str> {
+        let steps = self.transactions[self.id_at(invoked)].steps.iter();
+        steps.filter_map(|step| match step {
+            Step::Append(id) => Some(&*self.keys[self.elements[*id].key].name),
+            Step::Read { .. } => None,
+        })
+    }
+
+    /// The keys whose loss the transaction that was invoked at this position would show.
+    pub fn checked_keys_at(&self, invoked: usize, level: Isolation) -> impl Iterator<Item = &str> {
+        let transaction = &self.transactions[self.id_at(invoked)];
+        transaction.steps.iter().filter_map(move |step| match step {
+            Step::Read { key, .. } if transaction.must_be_fresh(level) => {
+                Some(&*self.keys[*key].name)
+            }
+            _ => None,
+        })
+    }
+
+    fn id_at(&self, invoked: usize) -> TransactionId {
+        (self.transactions).partition_point(|other| other.invoked < invoked)
     }
 
     pub(crate) fn entry(&mut self, position: usize, entry: &Value) -> Result<(), Wrong> {
@@ -133,7 +187,7 @@ impl TransactionHistory {
 
     /// Whether the transaction that was invoked at this position has an append, and its steps as text.
     pub(crate) fn summary_at(&self, invoked: usize) -> (bool, String) {
-        let id = (self.transactions).partition_point(|other| other.invoked < invoked);
+        let id = self.id_at(invoked);
         let mut steps = self.transactions[id].steps.iter();
         let has_append = steps.any(|step| matches!(step, Step::Append(_)));
         (has_append, self.describe_steps(id).join(", "))

@@ -19,7 +19,7 @@ use std::str::FromStr;
 pub use anomaly::{Anomaly, AnomalyKind};
 use cycles::CycleClass;
 use dependencies::Dependencies;
-pub use history::TransactionHistory;
+pub use history::{ReadBack, TransactionHistory};
 use versions::Versions;
 
 /// Each level forbids all that the levels before it forbid.

@@ -23,8 +23,8 @@ pub fn check(args: &CheckArgs, text: &str, level: Isolation) -> Result<Status, E
     let (json, mut out) = args.json.open()?;
     let verdict = history.check(level);
     let wall = clock.elapsed();
-    let appends = history.acknowledged_appends();
-    let unread = UnreadWrites::new(appends.map(|(key, is_read)| (Some(key), is_read)));
+    let appends = history.acknowledged_appends(level);
+    let unread = UnreadWrites::new(appends.map(|(key, read_back)| (Some(key), read_back)));
     let gap = match verdict.why_inconclusive() {
         Some(why) => Some(Gap::Blind(why.to_owned())),
         None => unread.gap().filter(|_| verdict == IsolationVerdict::Holds),

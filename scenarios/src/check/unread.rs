@@ -3,28 +3,37 @@
 use std::collections::BTreeMap;
 
 use afterimage_disk::__private::safe_line;
-use afterimage_disk::numbers::plural;
+use afterimage_disk::numbers::{grouped, plural};
+use afterimage_history::__private::ReadBack;
 use afterimage_history::{Call, Done, Operation};
 
 use super::gap::Gap;
 
+#[derive(Default)]
 pub struct UnreadWrites<'a> {
+    acknowledged: u64,
     /// How many acknowledged writes no read of their key has followed.
     count: u64,
+    /// The key of each acknowledged write that is lost, unless a read is stale.
+    missing: Vec<Option<&'a str>>,
     /// For each key with an acknowledged write, whether a read has followed any.
     keys: BTreeMap<Option<&'a str>, bool>,
 }
 
 impl<'a> UnreadWrites<'a> {
-    /// For each acknowledged write, `writes` has its key, and whether a read of that key began later.
-    pub fn new(writes: impl Iterator<Item = (Option<&'a str>, bool)>) -> Self {
-        let mut count = 0;
-        let mut keys = BTreeMap::new();
-        for (key, is_read) in writes {
-            count += u64::from(!is_read);
-            *keys.entry(key).or_default() |= is_read;
+    /// `writes` has each acknowledged write, with its key.
+    pub fn new(writes: impl Iterator<Item = (Option<&'a str>, ReadBack)>) -> Self {
+        let mut all = UnreadWrites::default();
+        for (key, read_back) in writes {
+            all.acknowledged += 1;
+            match read_back {
+                ReadBack::Checked => {}
+                ReadBack::Unread => all.count += 1,
+                ReadBack::Missing => all.missing.push(key),
+            }
+            *all.keys.entry(key).or_default() |= read_back != ReadBack::Unread;
         }
-        UnreadWrites { count, keys }
+        all
     }
 
     /// With `strict_cas`, a failed `cas` has seen the value too.
@@ -42,13 +51,18 @@ impl<'a> UnreadWrites<'a> {
         Self::new(operations.iter().filter_map(|write| match write.ended? {
             (line, Done::Ok) if !matches!(write.call, Call::Read { .. }) => Some((
                 write.key.as_deref(),
-                last_reads.get(&write.key) > Some(&line),
+                if last_reads.get(&write.key) > Some(&line) {
+                    ReadBack::Checked
+                } else {
+                    ReadBack::Unread
+                },
             )),
             _ => None,
         }))
     }
 
-    /// It is blind if a system that loses all writes of some key would pass the history.
+    /// It is blind if a system that loses all writes of some key would pass the history, or one that
+    /// loses most writes, or if the history looks just like a loss.
     pub fn gap(&self) -> Option<Gap> {
         const NO_READ: &str = "no read succeeded after a write, so a lost write would not show; end the history with reads";
         let unread = Vec::from_iter(self.keys.iter().filter(|(_, is_read)| !**is_read));
@@ -56,11 +70,22 @@ impl<'a> UnreadWrites<'a> {
             _ if self.keys.is_empty() => {
                 "no write was acknowledged, so none can be lost".to_owned()
             }
+            _ if let Some(key) = self.missing.first() => format!(
+                "the last reads lack {}, such as one to key {}; that is a loss unless those reads \
+                 are stale, which this level allows; end the history with reads that have \"final\":true",
+                plural(self.missing.len() as u64, "acknowledged append"),
+                safe_line(key.unwrap_or_default())
+            ),
             Some((None, _)) => NO_READ.to_owned(),
             Some((Some(first), _)) => {
                 let keys = plural(unread.len() as u64, "key");
                 format!("for {keys}, such as {}, {NO_READ}", safe_line(first))
             }
+            None if self.count > self.acknowledged / 2 => format!(
+                "no read has followed {} of {}, so most of them could be lost; end the history with reads",
+                grouped(self.count),
+                plural(self.acknowledged, "acknowledged write")
+            ),
             None => {
                 let writes = plural(self.count, "acknowledged write");
                 return (self.count > 0)
