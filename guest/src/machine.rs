@@ -142,11 +142,23 @@ impl Machine {
         &self.hardware.changes.dirs
     }
 
+    /// The directories of a container, outside the disk, in which files that programs had synced were
+    /// left at some stop.
+    pub fn synced_dirs(&self) -> &BTreeSet<PathBuf> {
+        &self.hardware.changes.layers.synced_dirs
+    }
+
+    /// Only later syncs count for [`Machine::synced_dirs`].
+    pub fn forget_synced_dirs(&mut self) {
+        self.hardware.changes.layers.forget_syncs();
+    }
+
     /// The next start gets a new container, on an empty disk with this profile, or an empty `/tmp`.
     pub fn renew_container(&mut self, profile: Profile) {
         let new = Changes::new(self.hardware.setup.seed, profile);
         let old = mem::replace(&mut self.hardware.changes, new);
         self.hardware.changes.dirs = old.dirs;
+        self.hardware.changes.layers.synced_dirs = old.layers.synced_dirs;
     }
 
     /// The disk that has the files of containers, outside their volumes.

@@ -49,8 +49,10 @@ pub(crate) enum Heard {
     /// A declaration, or another event of the SDK.
     Other,
     SetupComplete,
-    /// The assertion with this name was evaluated.
-    Evaluated(String),
+    Evaluated {
+        name: String,
+        is_always: bool,
+    },
     Broken(Finding),
 }
 
@@ -115,7 +117,7 @@ impl Assertions {
         } else if is_always && !it.condition {
             Heard::Broken(it.violation(&name, role, "has failed its assertion"))
         } else {
-            Heard::Evaluated(name)
+            Heard::Evaluated { name, is_always }
         })
     }
 }

@@ -20,6 +20,13 @@ const KNOWN_KEYS: [&str; 7] = [
     "services", "name", "version", "volumes", "networks", "configs", "secrets",
 ];
 
+/// The keys of a service that consist of names, paths and counts.
+#[rustfmt::skip]
+const VALUE_KEYS: [&str; 13] = [
+    "configs", "container_name", "depends_on", "domainname", "env_file", "extends", "hostname", "image",
+    "links", "profiles", "scale", "secrets", "volumes",
+];
+
 const COMMAND_KEYS: [&str; 3] = ["command", "entrypoint", "test"];
 
 pub type Mapping = Map<String, Value>;
@@ -35,17 +42,17 @@ pub struct Project {
     pub env_file: String,
 }
 
-/// `path` has the keys that lead to a value of a compose file.
+/// `path` has the keys that lead to a value of a compose file. Only names, paths and counts need the
+/// values of their variables. Any other key is for a program, or is left out.
 fn form_at(path: &[&str]) -> Form {
     match path {
-        [
-            "services",
-            _,
-            "command" | "entrypoint" | "environment" | "user" | "working_dir",
-            ..,
-        ]
-        | ["services", _, "healthcheck", "test"] => Form::Reference,
-        _ => Form::Value,
+        ["name"]
+        | ["configs" | "secrets", _, "file"]
+        | ["services", _, "networks"]
+        | ["services", _, "networks", _, "aliases" | "ipv4_address"]
+        | ["services", _, "deploy", "replicas"] => Form::Value,
+        ["services", _, key, ..] if VALUE_KEYS.contains(key) => Form::Value,
+        _ => Form::Reference,
     }
 }
 
@@ -343,7 +350,7 @@ impl Project {
         for (names, what) in [
             (
                 variables.copied,
-                "outside of commands and `environment`, as in the names of images, these variables are written with their values",
+                "in names, paths and counts, these variables are written with their values",
             ),
             (
                 variables.unset,

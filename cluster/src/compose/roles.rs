@@ -1,6 +1,7 @@
 //! Guesses what each service is for. A compose file does not say, so the user may move its table.
 
 use super::project::{Mapping, Project, entries};
+use super::volumes::keeps_data;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TableRole {
@@ -46,13 +47,16 @@ pub fn guess(name: &str, project: &Project) -> (TableRole, Option<String>) {
             Some("another service waits for its end".to_owned()),
         );
     }
-    let name = name.to_lowercase();
+    let lowercase = name.to_lowercase();
     // In `test-db`, the last word says what the service is.
-    let words = name
+    let words = lowercase
         .split(|c: char| !c.is_ascii_alphabetic())
         .filter(|it| !it.is_empty());
     let last = words.clone().next_back();
-    for (role, starts) in WORDS {
+    // A setup step must end, so a server that is taken for one can't pass unnoticed.
+    let is_stateful = keeps_data(&project.services[name]);
+    let is_possible = |(role, _): &(TableRole, _)| *role == TableRole::Setup || !is_stateful;
+    for (role, starts) in WORDS.into_iter().filter(is_possible) {
         let counts = |word: &&str| role == TableRole::Setup || Some(*word) == last;
         let mut words = words.clone().filter(counts);
         if let Some(word) = words.find(|word| starts.iter().any(|it| word.starts_with(it))) {

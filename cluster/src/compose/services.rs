@@ -79,7 +79,10 @@ fn health_of(service: &Mapping) -> Option<toml::Value> {
 /// The tables in the order of their roles.
 pub fn tables(project: &Project, dir: &Path, remarks: &mut Remarks) -> Result<Vec<Table>, String> {
     let (mut tables, mut nodes) = (Vec::new(), 0_u64);
-    for (name, service) in &project.services {
+    // If there are too many nodes, those without data become helpers.
+    let mut services = Vec::from_iter(&project.services);
+    services.sort_by_key(|(_, service)| !volumes::keeps_data(service));
+    for (name, service) in services {
         let (count, (mut role, mut reason)) = (count_of(service), roles::guess(name, project));
         if count == 0 {
             remarks.leave_out(name, "the services without replicas");
@@ -121,10 +124,24 @@ pub fn tables(project: &Project, dir: &Path, remarks: &mut Remarks) -> Result<Ve
             keys,
         });
     }
-    tables.sort_by_key(|table| table.role);
+    tables.sort_by(|a, b| (a.role, &a.service).cmp(&(b.role, &b.service)));
     match tables.first_mut() {
         None => return Err("it has no `services` to run".to_owned()),
         Some(first) => (first.role, first.reason) = (TableRole::Node, None),
+    }
+    for table in &mut tables {
+        let is_spared = matches!(table.role, TableRole::Helper | TableRole::Client);
+        if !is_spared || !table.keys.iter().any(|(key, _)| *key == "data") {
+            continue;
+        }
+        if volumes::keeps_data(&project.services[&table.service]) {
+            let what = "no campaign passes while a service with data takes no faults: \
+                        exchange it for a node, or set its `takes_faults` to false";
+            remarks.note(&table.service, what);
+        } else {
+            // It only reads the volumes of others.
+            table.keys.push(("takes_faults", false.into()));
+        }
     }
     note_shared_volumes(project, remarks);
     Ok(tables)
@@ -397,10 +414,7 @@ fn note_shared_volumes(project: &Project, remarks: &mut Remarks) {
     let mut users = BTreeMap::<&str, BTreeSet<&str>>::new();
     for (name, service) in &project.services {
         for (target, volume) in service.get("volumes").into_iter().flat_map(entries) {
-            let is_data = matches!(
-                volumes::use_of(target, volume),
-                VolumeUse::Data | VolumeUse::DataWithoutFiles
-            );
+            let is_data = volumes::use_of(target, volume).is_data();
             if let Some(source) = volume["source"]
                 .as_str()
                 .filter(|it| is_data && !it.is_empty())

@@ -4,7 +4,7 @@ use std::path::{Component, Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use super::project::{entries, text_of};
+use super::project::{Mapping, entries, text_of};
 
 /// What a service mounts from there belongs to the host's system, such as Docker's socket.
 const HOST_SYSTEM_DIRS: [&str; 6] = ["/dev", "/etc", "/proc", "/run", "/sys", "/var/run"];
@@ -22,6 +22,18 @@ pub enum VolumeUse {
     DataWithoutFiles,
     Mount(PathBuf),
     LeftOut(&'static str),
+}
+
+impl VolumeUse {
+    pub fn is_data(&self) -> bool {
+        matches!(self, Self::Data | Self::DataWithoutFiles)
+    }
+}
+
+/// Whether the service has a volume in which it can store data.
+pub fn keeps_data(service: &Mapping) -> bool {
+    let mut volumes = service.get("volumes").into_iter().flat_map(entries);
+    volumes.any(|(target, volume)| volume["read_only"] != true && use_of(target, volume).is_data())
 }
 
 /// The target, and a mapping with `type`, `source`, `read_only` and any keys of the long form. The source

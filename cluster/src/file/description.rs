@@ -96,6 +96,8 @@ pub struct MachineCommand {
     pub env: BTreeMap<String, String>,
     pub data_dir: PathBuf,
     pub is_adapter: bool,
+    /// Its table has `takes_faults = false`: the user knows that its data is not tested.
+    pub declines_faults: bool,
 }
 
 impl ClusterFile {

@@ -258,7 +258,7 @@ impl Placed<'_> {
             (span_of(&program.upgrade), has_image || !is_upgraded_to_image, "only a node with an `image` can be upgraded to another"),
             (span_of(&program.spare), is_node, "only nodes have `spare`"),
             (span_of(&program.data), is_service || has_image, "only nodes have `data`, and so do helpers and programs with an `image`"),
-            (span_of(&program.takes_faults), role.is_helper(), "only helpers have `takes_faults`"),
+            (span_of(&program.takes_faults), role.is_helper() || role.is_client() && !program.takes_faults(), "only helpers have `takes_faults`, and a client may set it to false"),
             (span_of(&program.health), is_service || role.is_client(), "only nodes, helpers and clients have `health`"),
             (span_of(&program.after), role != GuestRole::Final, "[final] has no `after`"),
             (span_of(&program.entrypoint), has_image, "`entrypoint` needs an `image`"),
@@ -413,6 +413,7 @@ impl Placed<'_> {
             env,
             data_dir: data_dir.into(),
             is_adapter: false,
+            declines_faults: program.takes_faults.is_some() && !program.takes_faults(),
         })
     }
 }

@@ -30,7 +30,10 @@ pub enum GapClass {
 pub enum GapKind {
     NoWorkload,
     NoDataOnDisk,
+    SyncedOutside,
+    UnfaultedData,
     UnreadKeys,
+    NoFinalRead,
     OverwrittenKeys,
     UnknownDequeues,
     OperationNeverSucceeded,
@@ -91,10 +94,16 @@ impl GapKind {
         const FACT: Rule = Rule::Always(GapClass::Fact);
         const SERVES: &str = "let the clients ask that node; if it need not answer, set its `serves` to \"as-leader\" or \"never\"";
         match self {
-            NoWorkload => (CLOSABLE, "the file has no `model`, and no assertion that can fail was evaluated",
-                "add a `model` and an [[adapter]], a test template, an `always` assertion, or a [final] that checks the data"),
+            NoWorkload => (CLOSABLE, "the file has no `model`, and no assertion that can fail was evaluated under a workload",
+                "add a `model` and an [[adapter]], a test template, a [final] that checks the data, or an `always` assertion beside a client or in a node that keeps writing"),
             NoDataOnDisk => (CLOSABLE, "the power cuts had no data to lose",
                 "store it in {data}, or leave `power-cut` out of `faults`"),
+            SyncedOutside => (BLIND, "a node syncs files in {}, outside its volumes, where no I/O error or full disk strikes and a sync takes no time",
+                "add that directory to the node's `data`, or keep those files in {data}"),
+            UnfaultedData => (BLIND, "{} keeps data, but takes no faults",
+                "make it a [[node]], or set its `takes_faults`: to true for a helper, or to false if that data is not under test"),
+            NoFinalRead => (CLOSABLE, "some lists got no final read, and below strict-serializable no other read shows a lost append",
+                "add a [final] that reads each key, or use an [[adapter]]"),
             UnreadKeys => (CLOSABLE, "some written keys were not read after the faults",
                 "let the clients or a [final] read each key, or use an [[adapter]]"),
             OverwrittenKeys => (CLOSABLE, "no value from before a node's restart was read after that restart",

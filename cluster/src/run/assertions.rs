@@ -39,7 +39,11 @@ impl ProgramRun {
             Ok(Heard::SetupComplete) => {
                 self.trace_program(id, LineKind::Log, "log", || "(setup_complete)".to_owned());
             }
-            Ok(Heard::Evaluated(name)) => {
+            Ok(Heard::Evaluated { name, is_always }) => {
+                if is_always {
+                    let now_us = self.world.now_us;
+                    self.guest(id).own_work.note_always(now_us);
+                }
                 self.trace_program(id, LineKind::Log, "assert", || name);
                 // Without a model, nothing else shows that the programs are at work.
                 if self.cluster.model.is_none() && is_running {

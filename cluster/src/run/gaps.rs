@@ -1,13 +1,18 @@
 //! Collects what a run has left untested, and what it has tested. `model/gaps.rs` has their classes.
 
-use afterimage_history::__private::Operations;
+use std::path::PathBuf;
+
+use afterimage_history::__private::{DataModel, Isolation, Operations};
 use afterimage_sim::__private::Action;
 
 use super::ProgramRun;
-use crate::model::{GapKind, GuestRole, RunGaps};
+use crate::model::{GapKind, GuestRole, RunGaps, excerpt};
 
 /// A shorter run may be a single failover.
 const SPARSE_FROM_S: u64 = 30;
+/// A program may have a directory for each record.
+const DIRS_MAX: usize = 3;
+const PATH_CHARS_MAX: usize = 200;
 
 impl ProgramRun {
     /// Call this after the machines are stopped, which shows the assertions that they had not flushed.
@@ -17,6 +22,7 @@ impl ProgramRun {
             return gaps;
         }
         self.add_gaps_of_data(&mut gaps);
+        self.add_gaps_of_containers(&mut gaps);
         self.add_gaps_of_assertions(&mut gaps);
         self.add_gaps_of_faults(&mut gaps);
         self.nodes.add_gaps(&mut gaps);
@@ -43,7 +49,13 @@ impl ProgramRun {
         gaps.close_if(self.has_written, GapKind::NoDataOnDisk);
         gaps.open_if(!self.has_written && !cuts_power, GapKind::DiskUnused);
         if !self.old_keys.is_empty() {
-            gaps.decide(!self.unread_keys.is_empty(), GapKind::UnreadKeys);
+            let kind = match self.cluster.model {
+                Some(DataModel::ListAppend(level)) if level < Isolation::StrictSerializable => {
+                    GapKind::NoFinalRead
+                }
+                _ => GapKind::UnreadKeys,
+            };
+            gaps.decide(!self.unread_keys.is_empty(), kind);
         }
         self.survivors.add_gaps(gaps);
         if let Operations::Collection(history) = &self.history.operations {
@@ -51,12 +63,51 @@ impl ProgramRun {
         }
     }
 
+    /// Finds the data that the plan's faults could not reach.
+    fn add_gaps_of_containers(&self, gaps: &mut RunGaps) {
+        let steps = &self.world.plan.steps;
+        let aims_at_disks = steps.iter().any(|step| {
+            matches!(
+                step.action,
+                Action::Fail { .. }
+                    | Action::Full { .. }
+                    | Action::Crash { .. }
+                    | Action::CrashOnAck { .. }
+            )
+        });
+        for (guest, command) in self.guests.iter().zip(&self.cluster.commands) {
+            let synced = guest.machine.synced_dirs();
+            if guest.role.is_node() && aims_at_disks {
+                let is_outermost = |dir: &&PathBuf| {
+                    let mut above = dir.ancestors().skip(1);
+                    !above.any(|outer| synced.contains(outer))
+                };
+                for dir in synced.iter().filter(is_outermost).take(DIRS_MAX) {
+                    let dir = self.cluster.variables.mask(&dir.to_string_lossy());
+                    gaps.open(GapKind::SyncedOutside.of(excerpt(&dir, PATH_CHARS_MAX)));
+                }
+            } else if guest.role.is_helper() || guest.role.is_client() && !command.is_adapter {
+                let has_volume = (command.image.iter()).any(|image| !image.data_dirs.is_empty());
+                let is_store = guest.asked_us.is_some() && !synced.is_empty();
+                gaps.open_if(
+                    (has_volume || is_store) && !command.declines_faults && !steps.is_empty(),
+                    GapKind::UnfaultedData.of(&self.cluster.host_of(guest.id).names[0]),
+                );
+            }
+        }
+    }
+
     fn add_gaps_of_assertions(&self, gaps: &mut RunGaps) {
         let has_client = self.cluster.machines.iter().any(|role| role.is_client());
+        let has_workload = has_client
+            || self.composer.is_some()
+            || (self.guests.iter()).any(|guest| guest.own_work.has_gone_on());
+        let has_final_check = (self.guests.iter())
+            .any(|guest| guest.role == GuestRole::Final && guest.has_sent_packet);
         let has_check = self.cluster.model.is_some()
-            || self.assertions.can_fail
+            || self.assertions.can_fail && has_workload
             || self.assertions.has_declared_unreachable && has_client
-            || self.cluster.machines.contains(&GuestRole::Final);
+            || has_final_check;
         gaps.decide(!has_check, GapKind::NoWorkload);
         for name in &self.assertions.always {
             let is_evaluated = self.assertions.points[name];

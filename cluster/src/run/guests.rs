@@ -21,6 +21,7 @@ use super::stalls::Stall;
 use super::standing::Standing;
 use super::workload::ClientState;
 use crate::check::exits::{Excuse, name_of_mistake, reported_crash};
+use crate::check::own_work::OwnWork;
 use crate::model::{GapKind, GuestRole, LineKind, NodeTimes, ProgramLine, Start, excerpt};
 
 /// The time until a program that may exit is started again. It grows with each start.
@@ -50,6 +51,8 @@ pub(super) struct GuestState {
     pub last: NodeTimes,
     /// In any of its processes.
     pub has_sent_data: bool,
+    pub has_sent_packet: bool,
+    pub own_work: OwnWork,
     /// When another machine last tried to connect to it.
     pub asked_us: Option<u64>,
     pub excuse: Excuse,
@@ -79,6 +82,8 @@ impl GuestState {
             starts: 0,
             last: NodeTimes::default(),
             has_sent_data: false,
+            has_sent_packet: false,
+            own_work: OwnWork::default(),
             asked_us: None,
             excuse: Excuse::default(),
             full_steps: BTreeSet::new(),
@@ -105,6 +110,7 @@ impl ProgramRun {
         guest.excuse = Excuse::default();
         guest.full_steps.clear();
         guest.stall = None;
+        guest.own_work.note_start();
         guest.syncs.has_received = false;
         guest.starts += 1;
         guest.last.start = Some(Start {
@@ -299,7 +305,11 @@ impl ProgramRun {
             let is_opening = !self.world.machine(node).is_up() || self.stage == Stage::Starting;
             self.world.op_stats.count(is_opening, &op);
             self.world.fs_ops += 1;
-            self.has_written |= op.kind == OpKind::Write;
+            if op.kind == OpKind::Write {
+                self.has_written = true;
+                let now_us = self.world.now_us;
+                self.guest(node).own_work.note_write(now_us);
+            }
             let lines = self.history.lines;
             self.guest(node).excuse.follow(op.outcome);
             self.guest(node).syncs.follow(&op, lines);
@@ -334,7 +344,10 @@ impl ProgramRun {
         // The last line of a killed client may be incomplete, so it goes to the log.
         let is_running = self.guest(id).started_us.is_some();
         match (event, self.guest(id).role) {
-            (Event::Sent(packet), _) => self.send_packet(id, packet),
+            (Event::Sent(packet), _) => {
+                self.guest(id).has_sent_packet = true;
+                self.send_packet(id, packet);
+            }
             (Event::Line(_, line), _) if line.trim().is_empty() => {}
             (Event::Line(Stream::Stdout, line), GuestRole::Client(_) | GuestRole::Final)
                 if is_running && self.is_for_history(id, &line) =>

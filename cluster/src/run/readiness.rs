@@ -138,6 +138,10 @@ impl ProgramRun {
         if is_ready && readiness.has_served {
             self.stage = Stage::Faults;
             readiness.ready_us = self.world.now_us;
+            // No fault would have met those syncs in a volume either.
+            for guest in &mut self.guests {
+                guest.machine.forget_synced_dirs();
+            }
             let is_synced = self.world.plan.external.synced_start;
             if is_synced {
                 (self.world).queue_in(SYNC_AFTER_MS * 1000, ProgramEvent::SyncDisks);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use afterimage_engine::NodeId;
-use afterimage_history::__private::{DataModel, LiveEntry, is_invocation};
+use afterimage_history::__private::{DataModel, LiveEntry, Operations, is_invocation};
 use afterimage_history::Done;
 use afterimage_sim::plan::Milestone;
 use serde_json::Value;
@@ -208,15 +208,28 @@ impl ProgramRun {
                 && serde_json::from_str::<Value>(text).is_ok_and(|line| line["f"] == "append");
             self.survivors.follow(entry, is_append);
         }
-        match &entry.key {
-            Some(key) if entry.is_write && self.healed_line.is_none() => {
-                self.old_keys.insert(key.clone());
-                self.unread_keys.insert(key.clone());
+        let (written, read): (Vec<_>, Vec<_>) = match &self.history.operations {
+            Operations::Transactions(history, level) => (
+                history.appended_keys_at(entry.invoked).collect(),
+                history.checked_keys_at(entry.invoked, *level).collect(),
+            ),
+            _ => {
+                let key_if = |is_so| Vec::from_iter(entry.key.as_deref().filter(|_| is_so));
+                (
+                    key_if(entry.is_write),
+                    key_if(!entry.is_write || entry.is_conditional),
+                )
             }
-            Some(key) if is_after_faults && (!entry.is_write || entry.is_conditional) => {
-                _ = self.unread_keys.remove(key);
+        };
+        if self.healed_line.is_none() {
+            for key in written {
+                self.old_keys.insert(key.to_owned());
+                self.unread_keys.insert(key.to_owned());
             }
-            _ => {}
+        } else if is_after_faults {
+            for key in read {
+                self.unread_keys.remove(key);
+            }
         }
     }
 

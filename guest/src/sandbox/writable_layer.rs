@@ -5,8 +5,8 @@
 //! The disk has a directory for each image, with the files as programs see them. An entry of the image is
 //! an *original*: it comes onto the disk, durably, just before a call first changes it or its entries.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry as Slot;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::io;
 use std::ops::{ControlFlow, Range};
@@ -35,6 +35,12 @@ pub struct WritableLayers {
     /// By the disk's number of the file. They are durable at once.
     modes: BTreeMap<u64, u32>,
     running: Option<Running>,
+    /// The disk's numbers of the files and directories that programs have synced since the last stop.
+    synced: BTreeSet<u64>,
+    /// A program has synced the whole filesystem since the last stop.
+    has_synced_all: bool,
+    /// Where a stop has found files that were synced. A program relies on those.
+    pub synced_dirs: BTreeSet<PathBuf>,
 }
 
 struct Image {
@@ -76,6 +82,9 @@ impl WritableLayers {
             images: Vec::new(),
             modes: BTreeMap::new(),
             running: None,
+            synced: BTreeSet::new(),
+            has_synced_all: false,
+            synced_dirs: BTreeSet::new(),
         }
     }
 
@@ -172,6 +181,7 @@ impl WritableLayers {
         self.write_back_maps(None)?;
         let real = read_tree(&self.running().upper, Path::new("/"))?;
         let mut entries = self.entries_of(self.running().image);
+        self.collect_synced_dirs(&entries);
         let mut differing = None;
         for (path, entry) in &real {
             let on_disk = entries.remove(path);
@@ -207,6 +217,33 @@ impl WritableLayers {
             ))),
             None => Ok(real),
         }
+    }
+
+    /// A sync of a directory counts for the new files in it, whose names may be the data.
+    fn collect_synced_dirs(&mut self, entries: &BTreeMap<PathBuf, Entry>) {
+        let image = self.running().image;
+        let root = self.process().id(Path::new(&image.to_string())).ok();
+        for (path, entry) in entries {
+            let (Kind::File { .. }, Some(dir)) = (&entry.kind, path.parent()) else {
+                continue;
+            };
+            let dir_id = entries.get(dir).map(|dir| dir.id).or(root);
+            let is_new = self.images[image].originals.get(path) != Some(&entry.id);
+            if self.has_synced_all
+                || self.synced.contains(&entry.id)
+                || is_new && dir_id.is_some_and(|id| self.synced.contains(&id))
+            {
+                self.synced_dirs.insert(dir.to_owned());
+            }
+        }
+        self.synced.clear();
+        self.has_synced_all = false;
+    }
+
+    pub fn forget_syncs(&mut self) {
+        self.synced.clear();
+        self.has_synced_all = false;
+        self.synced_dirs.clear();
     }
 
     /// No program may run.
@@ -326,7 +363,11 @@ impl WritableLayers {
                 .find(is_same)
         });
         match path.filter(|path| self.process().id(&self.on_disk(path)).is_ok()) {
-            Some(dir) if status.is_dir() => self.process().sync_dir(&self.on_disk(&dir)),
+            Some(dir) if status.is_dir() => {
+                let dir = self.on_disk(&dir);
+                self.synced.insert(self.process().id(&dir)?);
+                self.process().sync_dir(&dir)
+            }
             Some(path) => self.sync(&self.open(&path)?, mode, None),
             None => Ok(()),
         }
@@ -340,11 +381,13 @@ impl WritableLayers {
         bytes: Option<Range<u64>>,
     ) -> io::Result<()> {
         self.write_back_maps(Some(file.id()))?;
+        self.synced.insert(file.id());
         bytes.map_or_else(|| file.sync(mode), |bytes| file.sync_pages(mode, bytes))
     }
 
     pub fn sync_all(&mut self) -> io::Result<()> {
         self.write_back_maps(None)?;
+        self.has_synced_all = true;
         self.disk.sync_all();
         Ok(())
     }

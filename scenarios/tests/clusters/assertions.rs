@@ -2,7 +2,7 @@
 
 use afterimage_prerequisites::require;
 
-use super::{KILL, cluster_file, toy};
+use super::{KILL, REPLAY, cluster_file, toy};
 use crate::shell::root;
 
 const CUT: &str = "s1 @300 crash n1 keep=none down=50";
@@ -17,6 +17,11 @@ pub fn always(condition: bool) -> String {
     let place = r#""location":{"file":"a.c","begin_line":7}"#;
     let line = format!(r#"{{"antithesis_assert":{{{fields},"condition":{condition},{place}}}}}"#);
     format!("printf '%s\\n' '{line}' > $ANTITHESIS_SDK_LOCAL_OUTPUT")
+}
+
+/// A shell command that keeps evaluating an `always` for long enough to be a workload.
+pub fn own_workload() -> String {
+    format!("for _ in 1 2 3; do {}; sleep 1; done", always(true))
 }
 
 #[test]
@@ -110,9 +115,35 @@ fn a_file_without_a_model_proves_nothing_without_assertions() {
     );
     let gap = "no assertion that can fail was evaluated";
     for (kind, status) in [("always", 0), ("sometimes", 3)] {
-        let command = always(true).replace("always", kind) + "; sleep 100";
+        let command = own_workload().replace("always", kind) + "; sleep 100";
         let text = shell.replays(&without_model(&command), KILL, status, &[]);
         assert_eq!(text.contains(gap), status == 3, "{text}");
+    }
+}
+
+#[test]
+fn an_assertion_at_each_start_checks_only_a_node_that_goes_on_working() {
+    let shell = require!(toy());
+    let write = "echo x >> /data/log";
+    let writes = format!("for _ in 1 2 3; do {write}; sleep 1; done");
+    let check = always(true);
+    let reader = "[final]\ncommand = 'BUG= ./toy final read 10.0.0.1 >&2'";
+    for (script, tables, status) in [
+        (format!("{check}; {write}"), "", 3),
+        (format!("{check}; {write}; sleep 2; {write}"), "", 3),
+        (format!("{writes}; {check}"), "", 3),
+        (format!("{check}; {write}"), "[final]\ncommand = 'true'", 3),
+        (format!("{check}; {write}"), reader, 0),
+        (format!("{check}; {writes}"), "", 0),
+        (format!("{write}; {}", own_workload()), "", 0),
+    ] {
+        let file = without_model(&format!("{script}; BUG= exec ./toy server")) + tables;
+        // Restarts repeat the assertion, and are no workload either.
+        let steps = "s1 @100 kill n1 down=50\ns2 @1300 kill n1 down=50\ns3 @2500 kill n1 down=50";
+        shell.put_cluster(&file.replace("'2s'", "'5s'"), steps);
+        shell.sh("sed -i s/ms=1000/ms=2600/ a.plan", 0);
+        let text = shell.prints(REPLAY, status, &[]);
+        assert_eq!(text.contains("under a workload"), status == 3, "{text}");
     }
 }
 
@@ -135,11 +166,11 @@ fn a_declaration_alone_checks_nothing() {
     );
     shell.replays(&(server(&unreachable) + client), KILL, 0, &[]);
 
-    let other = always(true).replace("holds", "is another");
+    let other = own_workload().replace("holds", "is another");
     let gap = "holds` was declared, but not evaluated";
     shell.replays(&server(&format!("{declared}; {other}")), KILL, 3, &[gap]);
     shell.replays(
-        &server(&format!("{declared}; {}", always(true))),
+        &server(&format!("{declared}; {}", own_workload())),
         KILL,
         0,
         &[],
@@ -153,7 +184,7 @@ fn a_declaration_alone_checks_nothing() {
 fn the_file_for_assertions_can_be_truncated() {
     let shell = require!(toy());
     let truncate = "dd if=/dev/null of=$ANTITHESIS_SDK_LOCAL_OUTPUT seek=1 && truncate -s 0 $ANTITHESIS_SDK_LOCAL_OUTPUT";
-    let command = format!("{truncate} && {}; sleep 100", always(true));
+    let command = format!("{truncate} && {}; sleep 100", own_workload());
     shell.replays(&without_model(&command), KILL, 0, &[]);
 }
 

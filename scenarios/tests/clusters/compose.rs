@@ -31,7 +31,7 @@ services:
     networks: { back: { ipv4_address: 10.5.0.3 } }
     depends_on: { primary: { condition: service_healthy }, schema: { condition: service_completed_successfully } }
   schema: { build: ., entrypoint: "", command: [make], user: "7:7", working_dir: /src, depends_on: [primary] }
-  load-client: { image: tools, cap_add: [NET_ADMIN], volumes: ["data:/peek"] }
+  load-client: { image: tools, cap_add: [NET_ADMIN], volumes: ["data:/peek:ro"] }
   debug: { image: tools, profiles: [debug] }
 secrets: { key: { file: key.txt } }
 "#;
@@ -70,6 +70,7 @@ after = []
 hostname = "load-client"
 image = "tools"
 data = ["/peek"]
+takes_faults = false
 "##;
 
 #[test]
@@ -191,6 +192,54 @@ secrets: { one: { file: one }, two: { file: two } }",
         toml::from_str(expected),
         "{written}"
     );
+}
+
+#[test]
+fn a_service_with_a_data_volume_is_a_node_whatever_its_name() {
+    let shell = Shell::new();
+    let convert = |plain: u32, stateful: u32, expected: &[&str]| {
+        let mut text = "services:\n".to_owned();
+        for name in ["db-admin", "kv-test", "db-init"] {
+            text += &format!("  {name}: {{ image: x, volumes: [/data] }}\n");
+        }
+        text += "  ui-admin: { image: x }\n";
+        text += &format!("  app: {{ image: x, scale: {plain} }}\n");
+        text += &format!("  store: {{ image: x, scale: {stateful}, volumes: [/data] }}\n");
+        shell.put("compose.yaml", &text);
+        shell.sh("rm -f cluster.toml", 0);
+        shell.prints("compose", 0, expected)
+    };
+    let all = "[[node]] app, db-admin, kv-test, store [[helper]] ui-admin [[setup]] db-init";
+    convert(1, 1, &[all]);
+    let note = "no campaign passes while a service with data takes no faults";
+    let text = convert(
+        1,
+        5,
+        &["[[node]] db-admin, kv-test, store [[helper]] app, ui-admin"],
+    );
+    assert!(!text.contains(note), "{text}");
+    convert(1, 6, &["[[helper]] store, ui-admin", note]);
+    assert!(!shell.read("cluster.toml").contains("takes_faults ="));
+}
+
+#[test]
+fn a_variable_is_said_to_be_copied_only_if_its_key_is_written() {
+    let shell = Shell::new();
+    shell.put(".env", "PW=hunter2\nTAG=7");
+    shell.put(
+        "compose.yaml",
+        "services:
+          db:
+            image: db:$TAG
+            environment: [P=$PW]
+            labels: { a: $PW }
+            build: { args: [A=$PW] }
+            logging: { options: { token: $PW } }
+configs: { c: { content: $PW } }",
+    );
+    let printed = shell.text("compose", 0);
+    assert!(printed.contains("with their values: TAG\n"), "{printed}");
+    assert!(!shell.read("cluster.toml").contains("hunter2"));
 }
 
 #[test]

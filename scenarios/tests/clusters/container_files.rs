@@ -2,6 +2,7 @@
 
 use afterimage_prerequisites::require;
 
+use super::assertions::own_workload;
 use super::images::{file, node, with_base_image};
 use super::{KILL, REPLAY, cluster_file, toy};
 use crate::shell::Shell;
@@ -271,6 +272,49 @@ fn a_loss_outside_the_volumes_is_proved_as_the_cause_of_a_failure() {
     assert!(!text.contains("lost nothing"), "{text}");
     shell.put_cluster(&server("sync /state;"), CUT);
     shell.runs_to_its_end(REPLAY);
+}
+
+#[test]
+fn data_that_is_synced_outside_the_volumes_is_blind_to_the_faults_of_a_disk() {
+    let shell = require!(with_base_image());
+    shell.add_layer("base", "app", "mkdir -p var/db", "var");
+    let replays = |script: &str, keys: &str, steps: &str, status| {
+        let script = format!("echo x >/data/pid; {script}; {}", own_workload());
+        let text = shell.replays(&file(&(node("app", &script) + keys)), steps, status, &[]);
+        let gap = "blind     a node syncs files in /var/db, outside its volumes";
+        assert_eq!(text.contains(gap), status == 3, "{text}");
+    };
+    let later = |sync: &str| format!("(sleep 2; echo x >>/var/db/log; {sync}) & true");
+    let fail = "s1 @0 fail n1 op=write:pid\ns2 @100 kill n1 down=50";
+    for sync in ["sync /var/db/log", "sync /var/db", "sync"] {
+        replays(&later(sync), "", fail, 3);
+    }
+    let synced = later("sync /var/db/log");
+    replays(&synced, "", CUT, 3);
+    replays(&synced, "data = ['/data', '/var/db']", CUT, 0);
+    replays(&synced, "", KILL, 0);
+    replays(&later("true"), "", fail, 0);
+}
+
+#[test]
+fn a_service_with_data_takes_faults_unless_the_file_says_otherwise() {
+    let shell = require!(with_base_image());
+    let user = node("base", &format!("nc store 80; {}", own_workload())) + "after = ['store']\n";
+    let storing = "sh -c 'echo x >>/log; sync /log'";
+    for (header, server, keys, status) in [
+        ("[[helper]]", "true", "", 0),
+        ("[[helper]]", "true", "data = '/v'", 3),
+        ("[[client]]", "true", "data = '/v'", 3),
+        ("[[client]]", "true", "data = '/v'\ntakes_faults = false", 0),
+        ("[[helper]]", storing, "", 3),
+        ("[[helper]]", storing, "takes_faults = false", 0),
+    ] {
+        let store = node("base", &format!("exec nc -ll -p 80 -e {server} "));
+        let store = store.replace("[[node]]", header) + "hostname = 'store'\n" + keys;
+        let text = shell.replays(&file(&(user.clone() + &store)), KILL, status, &[]);
+        let gap = "blind     store keeps data, but takes no faults";
+        assert_eq!(text.contains(gap), status == 3, "{text}");
+    }
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use afterimage_prerequisites::{program, require};
 
-use super::assertions::always;
+use super::assertions::{always, own_workload};
 use super::{REPLAY, toy};
 use crate::shell::Shell;
 
@@ -11,7 +11,7 @@ const KEEPS_ID: &str = "if [ -e /data/old ]; then grep -q 7 /data/id || exit 1; 
                         else touch /data/old; sync; echo 7 > /data/id; fi";
 
 fn node(command: &str) -> String {
-    let ready = always(true);
+    let ready = own_workload();
     format!("[[node]]\ncommand = '''{command}; {ready}; exec sleep 999'''\n")
 }
 
