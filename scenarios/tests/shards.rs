@@ -109,6 +109,22 @@ fn the_shards_of_an_exploration_add_up_to_it() {
 }
 
 #[test]
+fn the_shards_of_two_builds_of_the_engine_do_not_pass_together() {
+    let shell = Shell::new();
+    for line in ["run --scenario store --seeds 2", "explore roll --level 1"] {
+        for shard in 0..2 {
+            shell.text(&format!("{line} --shard {shard}/2 --json {shard}.json"), 0);
+        }
+        shell.text("merge 0.json 1.json", 0);
+        let name = "\"(afterimage)\": \"";
+        let other = shell.read("1.json").replace(name, &format!("{name}0"));
+        shell.put("1.json", &other);
+        let output = shell.text("merge 0.json 1.json", 3);
+        assert!(output.contains("they differ in (afterimage)"), "{output}");
+    }
+}
+
+#[test]
 fn an_absent_shard_is_status_3_unless_another_one_failed() {
     let shell = Shell::new();
     let line = "run --scenario store --seeds 20 --no-shrink";

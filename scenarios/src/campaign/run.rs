@@ -22,6 +22,7 @@ use crate::clock::Stopwatch;
 use crate::error::{self, Error};
 use crate::json::{self, Number, hex};
 use crate::junit::Junit;
+use crate::merge::{Build, WithBuild};
 use crate::out::progress::Progress;
 use crate::out::style::{YELLOW, styled};
 use crate::out::{Out, delivered, note, sinks};
@@ -89,6 +90,11 @@ pub fn run(mut campaign: Campaign, handling: &Handling) -> Result<Status, Error>
         None => Vec::new(),
     };
     let ([json, junit], mut out) = sinks([handling.json, handling.junit])?;
+    let build = match &campaign.cluster {
+        _ if !handling.is_shard || json.is_none() => None,
+        Some(cluster) => Some(Build::of_files(cluster.source.hashes.clone())),
+        None => Some(Build::of_this_program()?),
+    };
     let skipped = seed::file::print_skipped(&mut out, &skipped)?;
 
     let mut tally = Tally {
@@ -163,7 +169,13 @@ pub fn run(mut campaign: Campaign, handling: &Handling) -> Result<Status, Error>
         .iter()
         .map(|gap| format!("INCONCLUSIVE: {gap}"));
     delivered(github::notify(&mut out, texts.chain(gaps)));
-    json::write(json, &report);
+    json::write(
+        json,
+        &WithBuild {
+            report: &report,
+            build: build.as_ref(),
+        },
+    );
     if let Some(junit) = tally.junit {
         junit::finish(junit, &report);
     }

@@ -28,6 +28,7 @@ use crate::files;
 use crate::interrupt;
 use crate::json;
 use crate::junit::Junit;
+use crate::merge::{Build, WithBuild};
 use crate::out::progress::Progress;
 use crate::out::sinks;
 use crate::program;
@@ -114,6 +115,8 @@ fn explore_workloads(args: &ExploreArgs) -> Result<Status, Error> {
     let search = &args.search;
     let ([json, junit], mut out) = sinks([&search.json.path, &search.junit.path])?;
     files::prepare_dir(&search.out)?;
+    let is_for_merge = search.shard.is_some() && json.is_some();
+    let build = is_for_merge.then(Build::of_this_program).transpose()?;
     let mutant = args.planted.mutant;
     let profile = search.profile.unwrap_or_default();
     let level = search.level.unwrap_or(Level::Torn);
@@ -187,7 +190,9 @@ fn explore_workloads(args: &ExploreArgs) -> Result<Status, Error> {
 
     print_total(&mut out, &reports, clock.elapsed())?;
     out.flush()?;
-    json::write(json, &reports);
+    let build = build.as_ref();
+    let entries = reports.iter().map(|report| WithBuild { report, build });
+    json::write(json, &Vec::from_iter(entries));
     if let Some(sink) = junit {
         report::write_junit(Junit::new(sink), &reports, search.require_complete);
     }

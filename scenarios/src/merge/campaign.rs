@@ -124,6 +124,7 @@ impl Report for CampaignReport {
         }
         self.inconclusive
             .extend(shards.smaller().map(|it| format!("{it}: {SMALLER}")));
+        self.inconclusive.extend(shards.mixed_builds.clone());
         print(self, shards, out)?;
         self.shard = None;
         Ok(self.status())
@@ -166,6 +167,9 @@ fn print(report: &CampaignReport, shards: &Shards, out: &mut Out) -> Result<(), 
     writeln!(out, "  digest    {}", report.digest)?;
     if let Some(absent) = shards.absent() {
         writeln!(out, "  absent    {absent}")?;
+    }
+    if let Some(gap) = &shards.mixed_builds {
+        writeln!(out, "  blind     {gap}")?;
     }
     if let Some(interrupted) = shards.interrupted() {
         writeln!(

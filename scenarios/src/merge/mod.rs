@@ -1,6 +1,7 @@
 //! `afterimage merge`: combines the JSON reports of shards into the report of the whole. A shard is
 //! the part of a campaign or of a search that one machine ran, with `--shard K/N`.
 
+mod build;
 mod campaign;
 mod search;
 
@@ -16,6 +17,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+pub use self::build::{Build, WithBuild};
 use crate::campaign::report::{Budget, CampaignReport};
 use crate::cli::MergeArgs;
 use crate::error::Error;
@@ -88,7 +90,16 @@ fn merge_as<R: Report>(
     let has_unfinished = reports.len() < args.files.len();
     let mut shards = Shards::default();
     let mut parts = Vec::new();
+    let mut first_build: Option<(&PathBuf, Build)> = None;
     for (path, report) in reports {
+        let build = Build::in_report(&report).map_err(|why| not_a_shard(path, why))?;
+        match &first_build {
+            None => first_build = Some((path, build)),
+            Some((first_path, first)) if shards.mixed_builds.is_none() => {
+                shards.mixed_builds = first.gap(first_path, &build, path);
+            }
+            Some(_) => {}
+        }
         let report: R = serde_json::from_value(report).map_err(|why| not_a_shard(path, why))?;
         let shard = report.shard().filter(|shard| shard.number < shard.of);
         let shard = shard
@@ -147,7 +158,7 @@ fn merge_as<R: Report>(
         merged.write_junit(junit, &shards, args);
     }
     let is_incomplete = args.require_complete && merged.is_conclusive() == Some(false);
-    let lacks_shards = has_unfinished || shards.absent().is_some();
+    let lacks_shards = has_unfinished || shards.absent().is_some() || shards.mixed_builds.is_some();
     if is_incomplete || lacks_shards || shards.interrupted().is_some() {
         return Ok(status.or(Status::Unproven));
     }
@@ -216,6 +227,8 @@ struct Shards {
     given: BTreeSet<u64>,
     interrupted: BTreeSet<u64>,
     smaller: BTreeSet<u64>,
+    /// The blind gap, if the shards have not all tested one build.
+    mixed_builds: Option<String>,
 }
 
 impl Shards {

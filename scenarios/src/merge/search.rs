@@ -62,7 +62,7 @@ impl Report for Vec<WorkloadReport> {
         let width = self.iter().map(|entry| entry.scenario.len()).max();
         for entry in self.iter_mut() {
             entry.shard = None;
-            entry.complete &= shards.absent().is_none();
+            entry.complete &= shards.absent().is_none() && shards.mixed_builds.is_none();
             entry.print(out, width.unwrap_or(0))?;
         }
         let wall = self.iter().map(|entry| entry.wall_s).sum();
@@ -72,11 +72,14 @@ impl Report for Vec<WorkloadReport> {
             Duration::try_from_secs_f64(wall).unwrap_or_default(),
         )?;
         writeln!(out, "{shards}")?;
+        if let Some(gap) = &shards.mixed_builds {
+            writeln!(out, "{gap}")?;
+        }
         Ok(status(self))
     }
 
     fn write_junit(&self, mut junit: Junit, shards: &Shards, args: &MergeArgs) {
-        add_absent(&mut junit, shards);
+        add_gaps(&mut junit, shards);
         write_junit(junit, self, args.require_complete);
     }
 
@@ -133,6 +136,9 @@ impl Report for TestReport {
                 format!("the shards whose reports are absent: {absent}"),
             );
         }
+        if let Some(gap) = &shards.mixed_builds {
+            self.leave_out(GapClass::Blind, format!("a whole search, because {gap}"));
+        }
         write!(
             out,
             "{}",
@@ -143,7 +149,7 @@ impl Report for TestReport {
     }
 
     fn write_junit(&self, mut junit: Junit, shards: &Shards, args: &MergeArgs) {
-        add_absent(&mut junit, shards);
+        add_gaps(&mut junit, shards);
         program::write_junit(junit, self, &replay, args.require_complete);
     }
 }
@@ -153,8 +159,11 @@ fn replay(file: Option<&str>, crash: &str) -> Option<String> {
     program::replay_command(file.or(Some("RECORDING")), crash)
 }
 
-fn add_absent(junit: &mut Junit, shards: &Shards) {
+fn add_gaps(junit: &mut Junit, shards: &Shards) {
     if let Some(absent) = shards.absent() {
         junit.add_gap("merge", &format!("absent shards: {absent}"));
+    }
+    if let Some(gap) = &shards.mixed_builds {
+        junit.add_gap("merge", gap);
     }
 }

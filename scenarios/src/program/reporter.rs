@@ -20,6 +20,7 @@ use crate::error::Error;
 use crate::files::{self, DEFAULT_DIR};
 use crate::interrupt;
 use crate::junit::Junit;
+use crate::merge::{Build, WithBuild};
 use crate::out::progress::Progress;
 use crate::out::{Out, Sink, delivered, privacy, sinks, style};
 use crate::status::Status;
@@ -78,6 +79,8 @@ impl Reporter<'_> {
         ensure_saved: EnsureSaved<'_>,
     ) -> Result<Status, Error> {
         let (recording, args) = (self.recording, self.args);
+        let files = args.shard.map(|_| self.options.files()).transpose()?;
+        let build = files.map(Build::of_files);
         let earlier = self.earlier.map(|file| file.search_of(recording));
         let runner = runner.resume(earlier.transpose()?.unwrap_or_default());
         let inputs = Arc::new(Inputs::default());
@@ -130,7 +133,8 @@ impl Reporter<'_> {
             print(format!("HTML report: {}", path.display()))?;
         }
         outputs.out.flush()?;
-        crate::json::write(outputs.json, &result.report);
+        let build = build.as_ref();
+        crate::json::write(outputs.json, &WithBuild { report, build });
         if let Some(junit) = outputs.junit {
             write_junit(junit, report, &replay_command, args.require_complete);
         }

@@ -93,7 +93,7 @@ impl Definition {
         }
     }
 
-    fn files(&self) -> Result<BTreeMap<String, String>, Error> {
+    pub fn files(&self) -> Result<BTreeMap<String, String>, Error> {
         named_files(&self.commands, |name| std::env::var(name).ok())
     }
 }

@@ -3,7 +3,7 @@
 use afterimage_prerequisites::require;
 use serde_json::{Value, json};
 
-use super::assertions::always;
+use super::assertions::own_workload;
 use super::images::{file, node, with_base_image};
 use super::{KILL, cluster_file, toy};
 
@@ -38,7 +38,7 @@ fn a_cluster_without_a_workload_is_blind_in_each_command() {
     shell.put("part.json", &earlier.to_string());
     shell.prints("merge part.json", 3, &["run that shard again"]);
 
-    shell.put("toy.toml", &with_script(&always(true)));
+    shell.put("toy.toml", &with_script(&own_workload()));
     shell.prints(campaign, 0, &[]);
     // A written plan without faults only asks whether the machines start.
     let excused = "excused the file has no `model`";
@@ -49,7 +49,7 @@ fn a_cluster_without_a_workload_is_blind_in_each_command() {
     let gap = gap_of(&replayed["gaps"], "no-workload");
     assert_eq!(gap["class"], "fact");
     assert!(gap["excused"].as_str().unwrap().ends_with(reason));
-    let text = shell.replays(&with_script(&always(true)), "", 0, &[]);
+    let text = shell.replays(&with_script(&own_workload()), "", 0, &[]);
     assert!(!text.contains("excused"), "{text}");
 }
 
@@ -57,8 +57,9 @@ fn a_cluster_without_a_workload_is_blind_in_each_command() {
 fn a_gap_that_another_shard_has_closed_is_only_sampled() {
     let shell = require!(toy());
     let file = format!("faults = []\n{}", cluster_file("register", 1, ""));
-    // The same file is run twice. At first, its client never returns to its first key.
-    let client = "'BUG=$(cat bug) exec ./toy client write'";
+    // The same file is run twice. At first, its client never returns to its first key. The command does
+    // not name `bug`, which would make the shards those of two builds.
+    let client = "'BUG=$(cat bu?) exec ./toy client write'";
     shell.put(
         "toy.toml",
         &file.replace(r#"["./toy", "client", "write"]"#, client),
@@ -76,6 +77,39 @@ fn a_gap_that_another_shard_has_closed_is_only_sampled() {
             gap_of(&merged["programs"]["gaps"], "unread-keys")["class"],
             "sampled"
         );
+    }
+}
+
+#[test]
+fn the_shards_of_two_builds_do_not_pass_together() {
+    let shell = require!(toy());
+    let file = cluster_file("set", 1, "").replace(r#"["./toy", "server"]"#, "'sh node.sh'");
+    shell.put("toy.toml", &format!("faults = []\n{file}"));
+    let run = |shard: u32, script: &str| {
+        shell.put("node.sh", script);
+        // The machines of shards may have different paths.
+        let line = format!("cluster toy.toml --seeds 2 --shard {shard}/2 --json {shard}.json");
+        shell.sh(&format!("PATH=$PATH:/{shard} afterimage {line}"), 0);
+    };
+    let merge = "merge 0.json 1.json";
+    run(0, "exec ./toy server");
+    run(1, "exec ./toy server");
+    shell.prints(merge, 0, &[]);
+    run(0, "exec ./toy server # new");
+    let gap = "0.json and 1.json have tested different builds (they differ in node.sh)";
+    shell.prints(merge, 3, &[gap]);
+    assert!(
+        shell.json(merge, 3)["inconclusive"]
+            .to_string()
+            .contains(gap)
+    );
+
+    // The reports of 0.1 name no build.
+    for (name, status, expected) in [("0.json", 3, &["earlier version"][..]), ("1.json", 0, &[])] {
+        let mut earlier: Value = shell.read(name).parse().unwrap();
+        earlier.as_object_mut().unwrap().remove("build");
+        shell.put(name, &earlier.to_string());
+        shell.prints(merge, status, expected);
     }
 }
 

@@ -72,3 +72,25 @@ fn only_a_report_that_the_command_would_replace_is_emptied() {
         );
     }
 }
+
+#[test]
+fn the_shard_of_an_earlier_check_does_not_complete_a_search() {
+    require!(recorder());
+    let shell = Shell::new();
+    shell.run_expecting("afterimage record --out r.rec -- ./save sync sync", 0);
+    let run_shard = |number| {
+        let explore = "afterimage explore r.rec --level 1 --check ./check";
+        shell.run_expecting(
+            &format!("{explore} --shard {number}/2 --json {number}.json"),
+            0,
+        );
+    };
+    let merge = "afterimage merge 0.json 1.json";
+    run_shard(0);
+    shell.run_expecting("sh -c 'echo \"# stricter\" >> check'", 0);
+    run_shard(1);
+    let text = String::from_utf8(shell.run_expecting(merge, 3).stdout).unwrap();
+    assert!(text.contains("./check"), "{text}");
+    run_shard(0);
+    shell.run_expecting(merge, 0);
+}

@@ -1,0 +1,80 @@
+//! Says which build a shard has tested. The shards of two builds do not add up to a test of either.
+#![allow(clippy::disallowed_methods)] // The running program is a real file.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use afterimage_disk::__private::safe_line;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::error::Error;
+use crate::program::hash_of_file;
+
+/// The name of this program among the tested files.
+const OWN_NAME: &str = "(afterimage)";
+
+/// The hashes of the files and images under test, by their names. The reports of 0.1 have none.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Build(BTreeMap<String, String>);
+
+/// A report with the field `build`, which only that of a shard has.
+#[derive(Serialize)]
+pub struct WithBuild<'a, R> {
+    #[serde(flatten)]
+    pub report: &'a R,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub build: Option<&'a Build>,
+}
+
+impl Build {
+    /// For code that is linked into this program: the engine, or a user's protocol.
+    pub fn of_this_program() -> Result<Self, Error> {
+        let path = std::env::current_exe().map_err(Error::io("find", Path::new(OWN_NAME)))?;
+        let hash = hash_of_file(&path).map_err(Error::io("read", &path))?;
+        Ok(Build([(OWN_NAME.to_owned(), hash)].into()))
+    }
+
+    pub fn of_files(mut hashes: BTreeMap<String, String>) -> Self {
+        // Machines differ in it, and each program that it leads to has a hash of its own.
+        hashes.remove("$PATH");
+        hashes.insert(OWN_NAME.to_owned(), env!("CARGO_PKG_VERSION").to_owned());
+        Build(hashes)
+    }
+
+    /// The report of the engine's workloads is a list, whose entries have one build.
+    pub(super) fn in_report(report: &Value) -> Result<Self, serde_json::Error> {
+        let field = report.get(0).unwrap_or(report).get("build");
+        field.map_or(Ok(Build::default()), Build::deserialize)
+    }
+
+    /// The names of the files that `other` lacks, or has in another version.
+    fn changed_in<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a str> {
+        let changed = self
+            .0
+            .iter()
+            .filter(|(name, hash)| match other.0.get(*name) {
+                Some(other) => other != *hash,
+                // Another machine may have the file at another path.
+                None => !other.0.values().any(|other| other == *hash),
+            });
+        changed.map(|(name, _)| name.as_str())
+    }
+
+    /// How the report in the file `path` differs from that in `other_path`, as a gap with its remedy.
+    pub(super) fn gap(&self, path: &Path, other: &Self, other_path: &Path) -> Option<String> {
+        let changed = BTreeSet::from_iter(self.changed_in(other).chain(other.changed_in(self)));
+        let how = if changed.is_empty() {
+            return None;
+        } else if self.0.is_empty() || other.0.is_empty() {
+            "one is of an earlier version".to_owned()
+        } else {
+            format!("they differ in {}", Vec::from_iter(changed).join(", "))
+        };
+        Some(safe_line(&format!(
+            "{} and {} have tested different builds ({how}): run all shards on one build",
+            path.display(),
+            other_path.display()
+        )))
+    }
+}
