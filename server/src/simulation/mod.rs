@@ -22,6 +22,7 @@ mod nemesis;
 mod operator;
 mod overload;
 mod probes;
+#[allow(missing_docs, reason = "only `__private` exports it")]
 mod relay;
 mod repair;
 mod replicas;
@@ -59,6 +60,7 @@ pub mod __private {
     pub use super::health::Ailment;
     pub use super::machine_faults::{MachineFault, POISON};
     pub use super::monitor::{Coverage, Seen};
+    pub use super::relay::{Link, run as relay};
     pub use super::resources::{CROWD, Resources, SLOW_CALL, Slow};
     pub use super::run::{Wanted, narrate, run};
     pub use super::world::{ELECTION_TIMEOUT, World, address, now};

@@ -1,11 +1,12 @@
-//! Callers that give up. An overloaded state machine must spend its time on calls that are answered,
-//! however a caller reaches the leader and however it leaves.
+//! Callers that give up. An overloaded cluster must spend its time on calls that are answered,
+//! whatever limits it, however a caller reaches the leader and however it leaves.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use afterimage_madsim::{DiskConfig, NodeDisk};
 use afterimage_server::engine::__private::LaterRule;
+use afterimage_server::simulation::__private::{Link, now};
 use afterimage_server::{Client, ClientConfig, Error, Freshness, Server, SharedClient};
 use madsim::runtime::Handle;
 use madsim::task::spawn;
@@ -29,6 +30,31 @@ enum Leaving {
     TimesOut,
     /// Its program drops the call without warning.
     Cancels,
+}
+
+/// What limits the calls.
+#[derive(Debug, Clone, Copy)]
+enum Bottleneck {
+    Machine {
+        call_ms: u64,
+    },
+    /// The leader's links to its followers.
+    Link {
+        bytes: u32,
+        command_ms: u64,
+    },
+    /// The log writes 256 KiB at a time, so the time of an operation limits its bandwidth.
+    Disk {
+        bytes: u32,
+        operation_ms: u64,
+    },
+}
+
+#[derive(Debug, PartialEq)]
+enum Outcome {
+    Answered,
+    Refused,
+    Unknown,
 }
 
 enum Caller {
@@ -61,7 +87,10 @@ impl Route {
 impl Caller {
     /// Returns whether the call is answered.
     async fn call(&mut self, kind: Kind, cost: Duration) -> bool {
-        let body = kind.body(cost);
+        self.send(kind, kind.body(cost).into()).await == Outcome::Answered
+    }
+
+    async fn send(&mut self, kind: Kind, body: Vec<u8>) -> Outcome {
         let result = match (&mut *self, kind) {
             (Caller::Client(client), Kind::Command) => client.propose(body).await,
             (Caller::Client(client), Kind::Read) => client.read(body).await,
@@ -75,25 +104,89 @@ impl Caller {
             }
         };
         match result {
-            Ok(_) => true,
-            Err(Error::Unavailable(_) | Error::Unknown(_)) => false,
+            Ok(_) => Outcome::Answered,
+            Err(Error::Unavailable(_)) => Outcome::Refused,
+            Err(Error::Unknown(_)) => Outcome::Unknown,
             Err(error) => panic!("an overloaded cluster answers with {error}"),
         }
     }
 }
 
-/// The kind of call, its route, how its caller leaves, the cost and the caller's patience in
-/// milliseconds, and the load as a multiple of the capacity.
-const CROWDS: [(Kind, Route, Leaving, u64, u64, u32); 7] = {
-    use {Kind::*, Leaving::*, Route::*};
+impl Bottleneck {
+    async fn start(self, cluster: &Cluster) {
+        cluster.get().command_bytes = self.body(Kind::Command).len() as u64;
+        if let Bottleneck::Link { bytes, command_ms } = self {
+            cluster.get().link = Some(Link {
+                delay: Duration::ZERO,
+                per_byte: Duration::from_millis(command_ms) / bytes,
+            });
+        }
+        cluster.start().await;
+        if let Bottleneck::Disk { operation_ms, .. } = self {
+            let time = Duration::from_millis(operation_ms);
+            for machine in cluster.get().machines.values() {
+                NodeDisk::of(*machine).configure(DiskConfig::new().latency(time / 2..=time));
+            }
+        }
+    }
+
+    fn body(self, kind: Kind) -> Vec<u8> {
+        match self {
+            Bottleneck::Machine { call_ms } => kind.body(Duration::from_millis(call_ms)).into(),
+            Bottleneck::Link { bytes, .. } | Bottleneck::Disk { bytes, .. } => {
+                let mut body = vec![0; bytes as usize];
+                body[..3].copy_from_slice(&kind.body(Duration::ZERO));
+                body
+            }
+        }
+    }
+
+    /// The time per answer at the peak. Only a state machine's is known without a trial, in which
+    /// callers that never give up keep the cluster busy.
+    async fn peak_cost(self, cluster: &Cluster) -> Duration {
+        const CALLERS: u32 = 8;
+        const ROUNDS: u32 = 3;
+        if let Bottleneck::Machine { call_ms } = self {
+            return Duration::from_millis(call_ms);
+        }
+        let times = Arc::new(Mutex::new(Vec::new()));
+        let callers = Route::Handle.callers(cluster, CALLERS, LONG).into_iter();
+        let tasks = Vec::from_iter(callers.map(|mut caller| {
+            let times = times.clone();
+            spawn(async move {
+                for _ in 0..=ROUNDS {
+                    let outcome = caller.send(Kind::Command, self.body(Kind::Command)).await;
+                    assert_eq!(outcome, Outcome::Answered, "without overload");
+                    times.lock().unwrap().push(now());
+                }
+            })
+        }));
+        for task in tasks {
+            task.await.unwrap();
+        }
+        // The first round only warms up.
+        let times = &times.lock().unwrap()[CALLERS as usize - 1..];
+        (times[times.len() - 1] - times[0]) / (ROUNDS * CALLERS)
+    }
+}
+
+/// The kind of call, its route, how its caller leaves, the bottleneck, the caller's patience in
+/// milliseconds, and the load as a multiple of the peak.
+#[rustfmt::skip]
+const CROWDS: [(Kind, Route, Leaving, Bottleneck, u64, u32); 11] = {
+    use {Bottleneck::*, Kind::*, Leaving::*, Route::*};
     [
-        (Command, OwnConnection, TimesOut, 20, 400, 3),
-        (Command, SharedConnection, Cancels, 20, 600, 2),
-        (Command, ThroughAFollower, TimesOut, 40, 200, 10),
-        (Command, Handle, Cancels, 10, 400, 2),
-        (Read, SharedConnection, TimesOut, 40, 200, 10),
-        (Read, OwnConnection, Cancels, 20, 400, 2),
-        (StaleRead, OwnConnection, TimesOut, 40, 200, 10),
+        (Command, OwnConnection, TimesOut, Machine { call_ms: 20 }, 400, 3),
+        (Command, SharedConnection, Cancels, Machine { call_ms: 20 }, 600, 2),
+        (Command, ThroughAFollower, TimesOut, Machine { call_ms: 40 }, 200, 10),
+        (Command, Handle, Cancels, Machine { call_ms: 10 }, 400, 2),
+        (Read, SharedConnection, TimesOut, Machine { call_ms: 40 }, 200, 10),
+        (Read, OwnConnection, Cancels, Machine { call_ms: 20 }, 400, 2),
+        (StaleRead, OwnConnection, TimesOut, Machine { call_ms: 40 }, 200, 10),
+        (Command, SharedConnection, TimesOut, Link { bytes: 2000, command_ms: 20 }, 400, 10),
+        (Command, Handle, Cancels, Link { bytes: 2000, command_ms: 40 }, 400, 10),
+        (Command, OwnConnection, TimesOut, Disk { bytes: 250_000, operation_ms: 15 }, 600, 10),
+        (Command, OwnConnection, TimesOut, Link { bytes: 1_000_000, command_ms: 40 }, 600, 10),
     ]
 };
 
@@ -102,35 +195,50 @@ async fn press(cluster: Cluster) -> Met {
     const WARM_UP: Duration = ELECTION_TIMEOUT.saturating_mul(6);
     const LENGTH: Duration = ELECTION_TIMEOUT.saturating_mul(10);
     let crowd = CROWDS[Handle::current().seed() as usize % CROWDS.len()];
-    let (kind, route, leaving, cost_ms, patience_ms, multiple) = crowd;
-    let [cost, patience] = [cost_ms, patience_ms].map(Duration::from_millis);
+    let (kind, route, leaving, bottleneck, patience_ms, multiple) = crowd;
+    let patience = Duration::from_millis(patience_ms);
     let (client_timeout, cancel_after) = match leaving {
         Leaving::TimesOut => (patience, LONG),
         Leaving::Cancels => (LONG, patience),
     };
-    cluster.start().await;
-    let (term, answers) = (cluster.term(), Arc::new(AtomicU32::new(0)));
-    let count = multiple * (patience_ms / cost_ms) as u32;
+    bottleneck.start(&cluster).await;
+    let term = cluster.term();
+    let cost = bottleneck.peak_cost(&cluster).await;
+    let outcomes = Arc::new(Mutex::new(Vec::new()));
+    let count = (multiple * patience).div_duration_f64(cost).round() as u32;
     for mut caller in route.callers(&cluster, count, client_timeout) {
-        let answers = answers.clone();
+        let outcomes = outcomes.clone();
         spawn(async move {
             loop {
-                match timeout(cancel_after, caller.call(kind, cost)).await {
-                    Ok(true) => drop(answers.fetch_add(1, Relaxed)),
+                let call = caller.send(kind, bottleneck.body(kind));
+                let Ok(outcome) = timeout(cancel_after, call).await else {
+                    continue;
+                };
+                let has_failed = outcome != Outcome::Answered;
+                outcomes.lock().unwrap().push(outcome);
+                if has_failed {
                     // A handle refuses without a pause.
-                    Ok(false) => small::sleep_ms(1..20).await,
-                    Err(_) => {}
+                    small::sleep_ms(1..20).await;
                 }
             }
         });
         sleep(patience / count).await;
     }
     sleep(WARM_UP).await;
-    answers.store(0, Relaxed);
+    outcomes.lock().unwrap().clear();
     sleep(LENGTH).await;
-    let useful = (answers.load(Relaxed) * cost).div_duration_f64(LENGTH);
-    println!("{crowd:?}: {useful:.2} of the capacity is answered");
+    let outcomes = outcomes.lock().unwrap();
+    let [answered, refused, unknown] = [Outcome::Answered, Outcome::Refused, Outcome::Unknown]
+        .map(|wanted| outcomes.iter().filter(|found| **found == wanted).count() as u32);
+    let useful = (answered * cost).div_duration_f64(LENGTH);
+    println!(
+        "{crowd:?}: {useful:.2} of one call in {cost:.0?} is answered; {refused} refused, {unknown} unknown"
+    );
     assert!(useful >= 0.8, "only {useful:.2} is answered: {crowd:?}");
+    assert!(
+        10 * unknown <= answered + refused,
+        "{unknown} outcomes are unknown: {crowd:?}"
+    );
     assert_eq!(cluster.term(), term, "the leadership goes round");
     Met::new()
 }
@@ -181,7 +289,7 @@ async fn leave_the_queue(cluster: Cluster) -> Met {
 }
 
 #[test]
-fn an_overloaded_state_machine_works_for_callers_that_still_wait() {
+fn an_overloaded_cluster_works_for_callers_that_still_wait() {
     small::campaign(CROWDS.len() as u64, &[], || run(press));
 }
 

@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use afterimage_madsim::spend;
 use afterimage_server::engine::__private::LaterRule;
-use afterimage_server::simulation::__private::now;
+use afterimage_server::simulation::__private::{Link, now, relay};
 use afterimage_server::{
     Error, Freshness, Index, NodeId, Server, SharedClient, SnapshotSource, StateMachine, Term,
 };
 use madsim::net::NetSim;
+use madsim::runtime::Handle;
 use madsim::task::spawn;
 use madsim::time::sleep;
 
@@ -59,6 +60,10 @@ pub struct Records {
     pub limping: Limping,
     /// For the servers that start later, in place of the default.
     pub backlog_max: Option<u64>,
+    /// For the servers that start later, the link from server 1.
+    pub link: Option<Link>,
+    /// The size of the largest commands. A segment of the log holds at least two.
+    pub command_bytes: u64,
     /// The time of each state machine, by the kind of call.
     spent: BTreeMap<(u64, Kind), Duration>,
     last_applied_at: Duration,
@@ -127,7 +132,12 @@ impl Cluster {
 
     async fn serve(self, id: u64) {
         let mut config = small::config(id, &SERVERS);
-        (config.snapshot_every, config.store.segment_bytes) = (1000, 1 << 16);
+        config.snapshot_every = 1000;
+        config.store.segment_bytes = (3 * self.get().command_bytes).max(1 << 16);
+        if let Some(link) = self.get().link.filter(|_| id != 1) {
+            let private = config.listen.insert(format!("10.0.0.{id}:7001"));
+            spawn(relay(small::address(id), private.clone(), link));
+        }
         if let Some(backlog_max) = self.get().backlog_max {
             // A snapshot would spare a follower its backlog.
             (config.backlog_max, config.snapshot_every) = (backlog_max, 100_000);
@@ -257,10 +267,12 @@ async fn share_the_machine(cluster: Cluster) -> Met {
 async fn limp(cluster: Cluster) -> Met {
     cluster.start().await;
     let term = cluster.term();
-    let (limping, terms, length, met) = pick(&[
+    let cases = [
         (Limping::Server(1), 1..=1, 15, "a handover that helps"),
         (Limping::WhicheverLeads, 1..=8, 80, "futile handovers"),
-    ]);
+    ];
+    let (limping, terms, length, met) =
+        cases[Handle::current().seed() as usize % cases.len()].clone();
     cluster.get().limping = limping;
     load(Kind::Command, 24, Duration::from_millis(3));
     sleep(length * ELECTION_TIMEOUT).await;
@@ -357,7 +369,7 @@ fn seeded_bugs_are_detected() {
     for (bug, seed, message) in [
         (LaterRule::CallsShareTheMachine, 0, "starve"),
         (LaterRule::LagsCountOnlyApplies, 0, "goes round"),
-        (LaterRule::ProposalsFollowTheMachine, 0, "goes round"),
+        (LaterRule::ProposalsFollowTheMachine, 0, "starve"),
         (
             LaterRule::OverloadIsRefused,
             0,
@@ -366,5 +378,7 @@ fn seeded_bugs_are_detected() {
     ] {
         small::detect(bug, seed, message, || run(share_the_machine));
     }
-    small::detect(LaterRule::FutileHandoversBackOff, 0, "futile", || run(limp));
+    let bug = LaterRule::LaggingLeadersHandOver;
+    small::detect(bug, 0, "helps: 0 handovers", || run(limp));
+    small::detect(LaterRule::FutileHandoversBackOff, 1, "futile", || run(limp));
 }
