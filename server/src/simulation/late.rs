@@ -18,7 +18,9 @@ use crate::DiskMachine;
 /// Before each command, since a constant offset would not shorten a lease. It changes the day, the
 /// hour, the minute and the second. Years would soon overflow a correct program's timestamps.
 const JUMP: Duration = Duration::from_millis(((25 * 60 + 1) * 60 + 1) * 1000 + 1);
-const NAME: &str = "a replica whose clock gains a day before each command";
+/// Under overload a run has few commands. The jumps are then longer, so that a lease of weeks still ends.
+const JUMPS_MIN: u32 = 32;
+const NAME: &str = "a replica whose clock gains at least a day before each command";
 
 /// Nothing may wait for a timer after this: madsim would then notice that the time limit is over.
 pub async fn check(world: Arc<World>) {
@@ -39,8 +41,9 @@ fn apply_all(world: &World, mut machine: Checked) -> io::Result<()> {
         machine.reset()?;
     }
     let commands = world.monitor.state().replicas.commands.clone();
+    let jump = JUMP * JUMPS_MIN.div_ceil(commands.len().max(1) as u32);
     for (index, command) in commands {
-        madsim::time::advance(JUMP);
+        madsim::time::advance(jump);
         machine.execute(index, &command)?;
     }
     Ok(())
