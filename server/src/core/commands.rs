@@ -1,41 +1,31 @@
-//! The commands of clients. They wait here until the state machine will soon have time for them: in
-//! the log, they could no longer be refused or abandoned, and each linearizable read would wait for
-//! them.
+//! The commands of clients. They wait here until the cluster will soon have time for them: in the
+//! log, they could no longer be refused or abandoned, and each linearizable read would wait for them.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::{Entry, OccupiedEntry};
-use std::time::Duration;
+use std::collections::btree_map::Entry;
 
 use afterimage_engine::__private::LaterRule;
 use afterimage_engine::node::{Request, RequestKind};
 
-use super::queue::{OVERLOADED, Queue, SHORT_TICKS, UnderWay};
-use crate::Config;
+use super::queue::{Ending, OVERLOADED, Queue, Ticket};
 use crate::call::{Answer, Session};
 use crate::caller::Caller;
+use crate::{Config, rt};
 
 /// The node lets 4,096 requests wait. The rest of those places are for reads and for the server.
 const PROPOSED_MAX: usize = 4000;
-/// One command to apply, and one to commit meanwhile.
-const PROPOSED_MIN: usize = 2;
 
 struct Waiter {
     caller: Caller,
-    /// Only then does it take the node's answer. The node may still answer a caller that was
-    /// dismissed, while the retry is held.
-    is_proposed: bool,
+    /// Once the command is proposed. Only then does the caller take the node's answer: the node may
+    /// still answer a caller that was dismissed, while the retry is held.
+    ticket: Option<Ticket>,
 }
 
 pub struct Commands {
-    held: Queue<Request>,
+    held: Queue<(Session, Vec<u8>)>,
     /// One for each command that is in `held`, or proposed.
     callers: BTreeMap<Session, Waiter>,
-    /// The number of those that are proposed.
-    proposed: usize,
-    /// How long a commit has lately taken.
-    pub commit_time: Duration,
-    /// The log holds this much committed work, so that a slow commit leaves the state machine busy.
-    stock: Duration,
 }
 
 impl Commands {
@@ -43,83 +33,44 @@ impl Commands {
         Commands {
             held: Queue::new(config),
             callers: BTreeMap::new(),
-            proposed: 0,
-            commit_time: Duration::ZERO,
-            stock: SHORT_TICKS * config.tick(),
         }
     }
 
     pub fn add(&mut self, session: Session, body: Vec<u8>, caller: Caller) {
-        let time_left = caller.time_left();
-        // A retry of a command that still waits here takes its place. Proposing it again could be
-        // refused, and that answer would be false for the first attempt.
         match self.callers.entry(session) {
+            // A retry of a command that still waits here takes its place. Proposing it again could be
+            // refused, and that answer would be false for the first attempt.
             Entry::Occupied(mut waiter) => {
                 let earlier = std::mem::replace(&mut waiter.get_mut().caller, caller);
                 let _ = earlier.send(Answer::Unknown("a retry has replaced it".to_owned()));
-                return;
             }
-            Entry::Vacant(place) => place.insert(Waiter {
-                caller,
-                is_proposed: false,
-            }),
-        };
-        let bytes = body.len();
-        let request = Request {
-            client: session.client,
-            sequence: session.sequence,
-            kind: RequestKind::Command,
-            body,
-        };
-        if self.held.is_hopeless(time_left, self.under_way()) {
-            self.refuse(&request);
-        } else if let Err(request) = self.held.push(request, bytes) {
-            self.refuse(&request);
+            Entry::Vacant(place) => {
+                let (bytes, time_left) = (body.len(), caller.time_left());
+                match self.held.push((session, body), bytes, time_left, rt::now()) {
+                    Ok(()) => {
+                        place.insert(Waiter {
+                            caller,
+                            ticket: None,
+                        });
+                    }
+                    Err(_) => caller.turn_away(OVERLOADED),
+                }
+            }
         }
     }
 
-    fn under_way(&self) -> UnderWay {
-        UnderWay {
-            calls: self.proposed,
-            transit: self.commit_time,
-        }
-    }
-
-    fn held_waiter<'a>(
-        callers: &'a mut BTreeMap<Session, Waiter>,
-        request: &Request,
-    ) -> OccupiedEntry<'a, Session, Waiter> {
-        let session = Session {
-            client: request.client,
-            sequence: request.sequence,
-        };
-        match callers.entry(session) {
-            Entry::Occupied(waiter) => waiter,
-            Entry::Vacant(_) => unreachable!("each held command has a caller"),
-        }
-    }
-
-    fn refuse(&mut self, request: &Request) {
-        let waiter = Self::held_waiter(&mut self.callers, request).remove();
+    fn refuse(&mut self, session: Session) {
+        let waiter = self.callers.remove(&session);
+        let waiter = waiter.expect("each held command has a caller");
         waiter.caller.turn_away(OVERLOADED);
     }
 
-    /// How many commands a leader keeps in its log: those being committed, and the stock.
-    fn window(&self) -> usize {
-        let window = self.held.capacity(self.commit_time + self.stock);
-        window.clamp(PROPOSED_MIN, PROPOSED_MAX)
-    }
-
-    pub fn charge(&mut self, time: Duration) {
-        self.held.charge(time);
-    }
-
-    /// How long the commands wait here. An overloaded queue is short only because of its refusals.
+    /// How long the commands wait here. An overloaded queue may be short only because of its refusals.
     pub fn waited_ticks(&self) -> u32 {
-        match self.held.waited_ticks().try_into() {
-            Ok(ticks) if !self.held.is_overloaded() => ticks,
-            _ => u32::MAX,
+        if self.held.is_overloaded() {
+            return u32::MAX;
         }
+        self.held.waited_ticks(rt::now())
     }
 
     /// Adds the commands that the node is to get now, and returns their number. A leader has `room`
@@ -128,55 +79,57 @@ impl Commands {
         if self.held.is_empty() {
             return 0;
         }
-        let before = self.proposed;
+        let (before, now) = (self.held.under_way(), rt::now());
         let window = match room {
             Some(room) if LaterRule::ProposalsFollowTheMachine.is_kept() => {
-                self.window().min(before.saturating_add(room))
+                (self.held.window().min(PROPOSED_MAX)).min(before.saturating_add(room))
             }
             _ => usize::MAX,
         };
-        while self.proposed < window
-            && let Some(request) = self.held.pop()
+        while self.held.under_way() < window
+            && let Some(((session, body), ticket)) =
+                (self.held).pop(|(session, _)| self.callers[session].caller.time_left(), now)
         {
-            let under_way = self.under_way();
-            let mut waiter = Self::held_waiter(&mut self.callers, &request);
-            if self
-                .held
-                .has_missed(waiter.get().caller.time_left(), under_way)
-            {
-                waiter.remove().caller.turn_away(OVERLOADED);
-            } else {
-                waiter.get_mut().is_proposed = true;
-                self.proposed += 1;
-                batch.push(request);
+            if ticket.is_none() {
+                self.refuse(session);
+                continue;
             }
+            let waiter = self.callers.get_mut(&session);
+            waiter.expect("each held command has a caller").ticket = ticket;
+            batch.push(Request {
+                client: session.client,
+                sequence: session.sequence,
+                kind: RequestKind::Command,
+                body,
+            });
         }
-        self.proposed - before
+        self.held.under_way() - before
     }
 
     /// The caller of a command that the node has answered, unless it was dismissed.
     pub fn finish(&mut self, session: Session, answer: &Answer) -> Option<Caller> {
-        let caller = match self.callers.entry(session) {
-            Entry::Occupied(waiter) if waiter.get().is_proposed => waiter.remove().caller,
-            _ => return None,
+        let Entry::Occupied(waiter) = self.callers.entry(session) else {
+            return None;
         };
-        self.proposed -= 1;
-        if matches!(answer, Answer::Done(_)) {
-            self.held.count_served();
-        }
+        let ticket = waiter.get().ticket?;
+        let caller = waiter.remove().caller;
+        let ending = match answer {
+            Answer::Done(_) => Ending::with(caller.time_left()),
+            _ => Ending::Failed,
+        };
+        self.held.finish(ticket, ending, rt::now());
         Some(caller)
     }
 
     pub fn tick(&mut self) {
-        self.held.tick();
-        while let Some(request) = self.held.pop_overdue() {
-            self.refuse(&request);
+        let time_left = |(session, _): &(Session, _)| self.callers[session].caller.time_left();
+        for (session, _) in self.held.tick(time_left, rt::now()) {
+            self.refuse(session);
         }
     }
 
     pub fn dismiss(&mut self, answer: &Answer) {
-        self.held.drain().for_each(drop);
-        self.proposed = 0;
+        self.held.reset();
         for waiter in std::mem::take(&mut self.callers).into_values() {
             let _ = waiter.caller.send(answer.clone());
         }

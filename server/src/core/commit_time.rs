@@ -1,4 +1,4 @@
-//! Measures how long an entry takes from the end of the log to its commit, on one entry at a time.
+//! Measures how long an entry waits from the end of the log to its commit, on one entry at a time.
 
 use std::time::Duration;
 
@@ -7,7 +7,6 @@ use crate::{Index, rt};
 #[derive(Default)]
 pub(super) struct CommitTime {
     sample: Option<(Index, rt::Instant)>,
-    pub last: Duration,
 }
 
 impl CommitTime {
@@ -20,10 +19,7 @@ impl CommitTime {
     /// Call it whenever either index may have changed.
     pub fn observe(&mut self, last_index: Index, commit_index: Index) {
         // A truncation ends the sample too.
-        let is_over = |(index, _): &mut (Index, _)| last_index.min(*index) <= commit_index;
-        if let Some((_, since)) = self.sample.take_if(is_over) {
-            self.last = since.elapsed();
-        }
+        (self.sample).take_if(|(index, _)| last_index.min(*index) <= commit_index);
         if self.sample.is_none() && last_index > commit_index {
             self.sample = Some((last_index, rt::now()));
         }

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use afterimage_engine::node::{Request, RequestKind};
 
 use super::queue::{OVERLOADED, Queue};
-use crate::Config;
 use crate::call::{Answer, READ_CLIENT};
 use crate::caller::Caller;
+use crate::{Config, rt};
 
 /// So many empty reads are under way at once, which leaves the node's places to the commands.
 const UNDER_WAY_MAX: usize = 8;
@@ -31,7 +31,8 @@ impl Confirmations {
 
     pub fn add(&mut self, caller: Caller) {
         let bytes = caller.query.as_ref().map_or(0, Vec::len);
-        if let Err(caller) = self.unasked.push(caller, bytes) {
+        let time_left = caller.time_left();
+        if let Err(caller) = self.unasked.push(caller, bytes, time_left, rt::now()) {
             caller.turn_away(OVERLOADED);
         }
     }
@@ -42,7 +43,7 @@ impl Confirmations {
             return None;
         }
         self.last_sequence += 1;
-        (self.asked).insert(self.last_sequence, self.unasked.drain().collect());
+        (self.asked).insert(self.last_sequence, self.unasked.drain());
         Some(Request {
             client: READ_CLIENT,
             sequence: self.last_sequence,
@@ -53,16 +54,11 @@ impl Confirmations {
 
     /// The callers of a read that the node has answered, unless they were dismissed.
     pub fn finish(&mut self, sequence: u64) -> Vec<Caller> {
-        let callers = self.asked.remove(&sequence).unwrap_or_default();
-        for _ in &callers {
-            self.unasked.count_served();
-        }
-        callers
+        self.asked.remove(&sequence).unwrap_or_default()
     }
 
     pub fn tick(&mut self) {
-        self.unasked.tick();
-        while let Some(caller) = self.unasked.pop_overdue() {
+        for caller in self.unasked.tick(Caller::time_left, rt::now()) {
             caller.turn_away(OVERLOADED);
         }
     }

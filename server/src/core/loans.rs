@@ -46,10 +46,6 @@ impl Core {
         // The other kinds would otherwise make up for one long call with a pause as long.
         let charged = took.min(self.shared.config.election_timeout);
         self.turns.charge(turn, charged);
-        match turn {
-            Turn::Log => self.commands.charge(charged),
-            Turn::Reads | Turn::StaleReads => lock(&self.queries).charge(turn, charged),
-        }
         let before = (!is_restoring(&self.node)).then(|| self.node.applied_index());
         self.node.take_machine_back(loan)?;
         let applied = self.node.applied_index();

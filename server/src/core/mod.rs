@@ -9,6 +9,7 @@ mod fitness;
 mod horizon;
 mod loans;
 mod local;
+mod meter;
 mod pace;
 mod queries;
 mod queue;
@@ -318,9 +319,6 @@ impl Core {
                 .observe(last_index, self.node.commit_index());
             self.horizon.room_after(last_index)
         });
-        // A commit that took longer has met a fault, which says nothing about the next one.
-        self.commands.commit_time =
-            (self.commit_time.last).min(self.shared.config.election_timeout);
         // The commands of sessions cost the followers no time.
         (self.session_commands).release(room.and(Some(usize::MAX)), &mut self.batch);
         let proposed = self.commands.release(room, &mut self.batch);

@@ -1,20 +1,18 @@
 //! The reads that need only the state machine's time. Its thread takes them one by one, without the
 //! core's lock, so that the core can still answer the others while one query hangs.
 
-use std::time::Duration;
-
-use super::queue::{OVERLOADED, Queue, UnderWay};
+use super::queue::{Ending, OVERLOADED, Queue, Ticket};
 use super::turns::Turn;
-use crate::Config;
 use crate::buffers::Held;
 use crate::call::Answer;
 use crate::caller::Caller;
+use crate::{Config, rt};
 
 pub struct Queries {
     linearizable: Queue<Caller>,
     stale: Queue<Caller>,
-    /// The kind of the query that is running.
-    running: Option<Turn>,
+    /// Of the query that is running.
+    running: Option<Ticket>,
     /// The core sends these with its next output, which wakes the runtime once for many.
     pub answered: Vec<(Caller, Held)>,
 }
@@ -47,44 +45,34 @@ impl Queries {
     /// The state machine's present state is new enough for the caller's query, and so is any later.
     pub fn add(&mut self, turn: Turn, caller: Caller) {
         let bytes = caller.query.as_ref().map_or(0, Vec::len);
-        let under_way = UnderWay {
-            calls: usize::from(self.running == Some(turn)),
-            ..UnderWay::default()
-        };
-        if self.queue(turn).is_hopeless(caller.time_left(), under_way) {
-            caller.turn_away(OVERLOADED);
-        } else if let Err(caller) = self.queue(turn).push(caller, bytes) {
+        let time_left = caller.time_left();
+        if let Err(caller) = self.queue(turn).push(caller, bytes, time_left, rt::now()) {
             caller.turn_away(OVERLOADED);
         }
     }
 
     /// The next caller that still waits.
     pub fn next(&mut self, turn: Turn) -> Option<Caller> {
-        let queue = self.queue(turn);
         loop {
-            let caller = queue.pop()?;
-            if !queue.has_missed(caller.time_left(), UnderWay::default()) {
-                self.running = Some(turn);
+            let (caller, ticket) = self.queue(turn).pop(Caller::time_left, rt::now())?;
+            if ticket.is_some() {
+                self.running = ticket;
                 return Some(caller);
             }
             caller.turn_away(OVERLOADED);
         }
     }
 
-    pub fn charge(&mut self, turn: Turn, time: Duration) {
-        self.queue(turn).charge(time);
-    }
-
     pub fn finish(&mut self, turn: Turn, caller: Caller, answer: Held) {
-        self.running = None;
-        self.queue(turn).count_served();
+        let ticket = self.running.take().expect("`next` has begun the query");
+        let ending = Ending::with(caller.time_left());
+        self.queue(turn).finish(ticket, ending, rt::now());
         self.answered.push((caller, answer));
     }
 
     pub fn tick(&mut self) {
         for queue in [&mut self.linearizable, &mut self.stale] {
-            queue.tick();
-            while let Some(caller) = queue.pop_overdue() {
+            for caller in queue.tick(Caller::time_left, rt::now()) {
                 caller.turn_away(OVERLOADED);
             }
         }
@@ -92,7 +80,12 @@ impl Queries {
 
     /// The query that is running is spared, because its client would run it again on another member.
     pub fn dismiss(&mut self, answer: &Answer) {
-        for caller in self.linearizable.drain().chain(self.stale.drain()) {
+        for caller in self
+            .linearizable
+            .drain()
+            .into_iter()
+            .chain(self.stale.drain())
+        {
             let _ = caller.send(answer.clone());
         }
     }

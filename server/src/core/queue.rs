@@ -1,216 +1,277 @@
-//! A queue of calls of one kind, which refuses the calls that it could not serve in time.
+//! A queue of calls of one kind, which admits a call only if its caller will still wait for the answer.
 //!
-//! Callers wait in order, so that a burst or a small crowd is served fairly. But in a long queue the
-//! first caller is always the closest to giving up, and the server can't know when that will be. So
-//! the queue is *overloaded* once it has stood for an election timeout, or a caller has waited in
-//! vain. It then takes only the calls that it will serve at once, until the refusals have ceased.
+//! Calls are served in order, and none is refused on a forecast until the queue is *overloaded*: a
+//! call has spent half of its caller's *patience* here, or answers have come after their callers left.
+//! From then until the refusals cease, one rule holds for each call that has not left the queue:
+//!
+//! > The time since its arrival, and the time that `meter.rs` expects until its answer, fit into the patience.
+//!
+//! The patience ends at the caller's deadline. A caller may also leave without warning, so the patience
+//! is no longer than the time from arrival to answer of the calls that were served in vain.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use afterimage_engine::__private::LaterRule;
 
-use super::speed::Speed;
+use super::meter::Meter;
+use crate::Config;
 use crate::config::ELECTION_TICKS;
-use crate::{Config, rt};
+use crate::rt::{self, Instant};
 
 const CALLS_MAX: usize = 4096;
 const BYTES_MAX: usize = 64 << 20;
-/// Fewer calls are no overload while their callers stay, however slow the state machine is.
-const CROWD_MIN: usize = 16;
 /// No call waits for more election timeouts, unless `machine_timeout` is longer. That is half of a
 /// client's timeout.
 const WAIT_TIMEOUTS_MAX: u32 = 5;
-/// An overloaded queue holds the work of so many ticks, or enough to last until more calls arrive.
-pub const SHORT_TICKS: u32 = 2;
-/// It may always hold so many calls.
-const SHORT_CALLS_MIN: usize = 2;
 /// An overload is over once no call was refused for this long.
-const CALM_TICKS: u64 = ELECTION_TICKS as u64 / 2;
-/// The next calls may be far slower than the last ones, so a limit grows in steps.
-const GROWTH_MAX: f64 = 4.0;
-/// An expected wait is only a mean.
-const WAIT_MARGIN: f64 = 1.5;
+const CALM_TICKS: u32 = ELECTION_TICKS;
+/// A new call counts up to one more for so many calls ahead. With a fixed limit, a caller that was
+/// just served would always win back its own place.
+const JITTER_CALLS: usize = 4;
 
-pub const OVERLOADED: &str = "too many calls wait for its state machine";
+pub const OVERLOADED: &str = "it is overloaded, and would not answer in time";
 
 pub struct Queue<T> {
     waiting: VecDeque<Waiting<T>>,
     bytes: usize,
-    tick: Duration,
-    ticks: u64,
-    wait_ticks_max: u64,
-    overloaded_until_tick: u64,
-    arrived_at_tick: u64,
-    /// The longest pause between two calls under overload, in this election timeout and in the one
-    /// before. Linearizable reads arrive in batches, as the log is applied.
-    pause_ticks: [u32; 2],
-    speed: Speed,
-}
-
-/// What lies between the front of a queue and the state machine.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct UnderWay {
     /// The calls that have left the queue, and are not answered yet.
-    pub calls: usize,
-    /// The time that each call needs to get there.
-    pub transit: Duration,
+    under_way: usize,
+    tick: Duration,
+    wait_max: Duration,
+    meter: Meter,
+    overload: Option<Overload>,
+    was_last_in_vain: bool,
 }
 
 struct Waiting<T> {
     call: T,
     bytes: usize,
-    since_tick: u64,
+    arrived: Instant,
+}
+
+struct Overload {
+    ticks_left: u32,
+    /// That of a caller without a deadline.
+    patience: Duration,
+}
+
+/// Goes with a call from [`Queue::pop`] to [`Queue::finish`].
+#[derive(Debug, Clone, Copy)]
+pub struct Ticket {
+    arrived: Instant,
+    popped: Instant,
+    ahead: usize,
+}
+
+/// What has become of a call that was under way.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Ending {
+    Answered,
+    /// Its caller has left before the answer.
+    InVain,
+    /// The node has not carried it out, so its time says nothing.
+    Failed,
+}
+
+impl Ending {
+    /// Of a call that was carried out.
+    pub fn with(time_left: Duration) -> Self {
+        if time_left.is_zero() {
+            Ending::InVain
+        } else {
+            Ending::Answered
+        }
+    }
 }
 
 impl<T> Queue<T> {
     pub fn new(config: &Config) -> Self {
+        let wait_ticks_max = (WAIT_TIMEOUTS_MAX * ELECTION_TICKS).max(config.machine_ticks());
         Queue {
             waiting: VecDeque::new(),
             bytes: 0,
+            under_way: 0,
             tick: config.tick(),
-            ticks: 0,
-            wait_ticks_max: (WAIT_TIMEOUTS_MAX * ELECTION_TICKS)
-                .max(config.machine_ticks())
-                .into(),
-            overloaded_until_tick: 0,
-            arrived_at_tick: 0,
-            pause_ticks: [0; 2],
-            speed: Speed::default(),
+            wait_max: config.tick() * wait_ticks_max,
+            meter: Meter::new(config),
+            overload: None,
+            was_last_in_vain: false,
         }
-    }
-
-    pub fn len(&self) -> usize {
-        self.waiting.len()
     }
 
     pub fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
 
-    /// Returns the call if it is refused.
-    pub fn push(&mut self, call: T, bytes: usize) -> Result<(), T> {
-        self.note_arrival();
-        if self.len() >= CALLS_MAX || self.bytes + bytes > BYTES_MAX || self.is_too_long() {
+    pub fn is_overloaded(&self) -> bool {
+        self.overload.is_some()
+    }
+
+    pub fn under_way(&self) -> usize {
+        self.under_way
+    }
+
+    /// See [`Meter::window`].
+    pub fn window(&self) -> usize {
+        self.meter.window()
+    }
+
+    /// How long the first call has waited.
+    pub fn waited_ticks(&self, now: Instant) -> u32 {
+        let waited = |first: &Waiting<T>| (now - first.arrived).div_duration_f64(self.tick) as u32;
+        self.waiting.front().map_or(0, waited)
+    }
+
+    /// Returns the call if it is refused. `time_left` is zero if its caller has left.
+    pub fn push(
+        &mut self,
+        call: T,
+        bytes: usize,
+        time_left: Duration,
+        now: Instant,
+    ) -> Result<(), T> {
+        let mut ahead = self.waiting.len() + self.under_way;
+        if self.is_overloaded() {
+            ahead += rt::random() as usize % (ahead / JITTER_CALLS + 1);
+        }
+        let is_full = self.waiting.len() >= CALLS_MAX || self.bytes + bytes > BYTES_MAX;
+        if is_full || !self.admit(Duration::ZERO, time_left, ahead, now) {
             return Err(call);
         }
-        self.bytes += bytes;
-        self.waiting.push_back(Waiting {
+        self.meter.begin_work(now);
+        self.put_back(Waiting {
             call,
             bytes,
-            since_tick: self.ticks,
+            arrived: now,
         });
         Ok(())
     }
 
-    pub fn is_overloaded(&self) -> bool {
-        self.ticks < self.overloaded_until_tick && LaterRule::OverloadIsRefused.is_kept()
+    /// The first call. It is now under way if it has a ticket, and else refused.
+    pub fn pop(
+        &mut self,
+        time_left: impl Fn(&T) -> Duration,
+        now: Instant,
+    ) -> Option<(T, Option<Ticket>)> {
+        let Waiting { call, arrived, .. } = self.take_first()?;
+        let is_admitted = self.admit(now - arrived, time_left(&call), self.under_way, now);
+        let ticket = is_admitted.then_some(Ticket {
+            arrived,
+            popped: now,
+            ahead: self.under_way,
+        });
+        self.under_way += usize::from(is_admitted);
+        self.notice_idleness();
+        Some((call, ticket))
     }
 
-    fn note_overload(&mut self) {
+    pub fn finish(&mut self, ticket: Ticket, ending: Ending, now: Instant) {
+        self.under_way -= 1;
+        if ending != Ending::Failed {
+            (self.meter).count_answer(ticket.ahead, self.under_way, now - ticket.popped, now);
+            let is_in_vain = ending == Ending::InVain;
+            // A single caller may have left for reasons of its own.
+            if std::mem::replace(&mut self.was_last_in_vain, is_in_vain) && is_in_vain {
+                self.note_overload(now - ticket.arrived);
+            }
+        }
+        self.notice_idleness();
+    }
+
+    /// Returns the calls that are refused now, while their callers can still learn that they had no effect.
+    pub fn tick(&mut self, time_left: impl Fn(&T) -> Duration, now: Instant) -> Vec<T> {
+        self.meter.tick();
+        self.overload.take_if(|overload| {
+            overload.ticks_left -= 1;
+            overload.ticks_left == 0
+        });
+        let (mut refused, mut ahead) = (Vec::new(), self.under_way);
+        for _ in 0..self.waiting.len() {
+            let next = self.take_first().expect("counted");
+            if self.admit(now - next.arrived, time_left(&next.call), ahead, now) {
+                self.put_back(next);
+                ahead += 1;
+            } else {
+                refused.push(next.call);
+            }
+        }
+        self.notice_idleness();
+        refused
+    }
+
+    /// Removes the calls that wait, without any ticket.
+    pub fn drain(&mut self) -> Vec<T> {
+        let calls = self.waiting.drain(..).map(|waiting| waiting.call).collect();
+        self.bytes = 0;
+        self.notice_idleness();
+        calls
+    }
+
+    /// Forgets all calls and all measurements. The tickets become void.
+    pub fn reset(&mut self) {
+        self.waiting.clear();
+        (self.bytes, self.under_way) = (0, 0);
+        self.overload = None;
+        self.meter.reset();
+    }
+
+    /// Applies the rule to a call that is not in `waiting`.
+    fn admit(&mut self, waited: Duration, time_left: Duration, ahead: usize, now: Instant) -> bool {
+        // A caller that leaves from here costs nothing, and so is no sign of overload.
+        if time_left.is_zero() {
+            return !LaterRule::AbandonedCallsAreDropped.is_kept();
+        }
+        if waited >= time_left.min(self.wait_max) {
+            self.note_overload(Duration::MAX);
+        }
+        let Some(overload) = &mut self.overload else {
+            return true;
+        };
+        // Callers that leave at once must not take the throughput from the others.
+        let mut allowed = (overload.patience.max(2 * self.meter.target())).saturating_sub(waited);
+        if LaterRule::LateCallsAreRefused.is_kept() {
+            allowed = allowed.min(time_left);
+        }
+        // The time of earlier calls is only a guess, and no reason to stay idle.
+        let is_only_call = self.waiting.is_empty() && self.under_way == 0;
+        let is_admitted = waited <= self.wait_max
+            && (is_only_call || self.meter.time_needed(ahead, now) <= allowed);
+        if !is_admitted {
+            overload.ticks_left = CALM_TICKS;
+        }
+        is_admitted
+    }
+
+    /// `too_long` is a time from arrival to answer for which callers do not wait.
+    fn note_overload(&mut self, too_long: Duration) {
+        if !LaterRule::OverloadIsRefused.is_kept() {
+            return;
+        }
+        let overload = self.overload.get_or_insert(Overload {
+            ticks_left: 0,
+            patience: 2 * self.wait_max,
+        });
+        overload.ticks_left = CALM_TICKS;
         if LaterRule::OverloadedQueuesAreShort.is_kept() {
-            self.overloaded_until_tick = self.ticks + CALM_TICKS;
+            overload.patience = overload.patience.min(too_long);
         }
     }
 
-    fn note_arrival(&mut self) {
-        let pause_ticks = self.ticks - std::mem::replace(&mut self.arrived_at_tick, self.ticks);
-        if self.is_overloaded() && pause_ticks < CALM_TICKS {
-            self.pause_ticks[0] = self.pause_ticks[0].max(pause_ticks as u32);
-        }
-    }
-
-    fn is_too_long(&mut self) -> bool {
-        let stands = self.waited_ticks() >= self.wait_ticks_max / u64::from(WAIT_TIMEOUTS_MAX);
-        if stands && self.len() >= CROWD_MIN {
-            self.note_overload();
-        }
-        if !self.is_overloaded() {
-            return false;
-        }
-        let short_ticks = SHORT_TICKS.max(1 + self.pause_ticks[0].max(self.pause_ticks[1]));
-        let short = self.capacity(short_ticks * self.tick).max(SHORT_CALLS_MIN);
-        // With a fixed limit, a caller that was just served would always win back its own place.
-        let is_too_long = self.len() >= short - rt::random() as usize % (short / 2 + 1);
-        if is_too_long {
-            self.note_overload();
-        }
-        is_too_long
-    }
-
-    /// Whether a new call would get no answer in the time that its caller has left.
-    pub fn is_hopeless(&mut self, time_left: Duration, under_way: UnderWay) -> bool {
-        self.is_late(time_left, self.len(), under_way)
-    }
-
-    /// The same for the call that was just popped. Its caller has then waited in vain.
-    pub fn has_missed(&mut self, time_left: Duration, under_way: UnderWay) -> bool {
-        if time_left.is_zero() {
-            self.note_overload();
-        }
-        self.is_late(time_left, 0, under_way)
-    }
-
-    fn is_late(&mut self, time_left: Duration, queued_ahead: usize, under_way: UnderWay) -> bool {
-        if time_left.is_zero() {
-            return LaterRule::AbandonedCallsAreDropped.is_kept();
-        }
-        // The cost of earlier calls is only a guess, and no reason to leave the state machine idle.
-        let has_rivals = self.len() + under_way.calls > 0;
-        if !has_rivals || !self.is_overloaded() || !LaterRule::LateCallsAreRefused.is_kept() {
-            return false;
-        }
-        let cost = self.speed.lately().cost();
-        let wait = cost.mul_f64((queued_ahead + under_way.calls) as f64);
-        let is_late = time_left < wait.max(under_way.transit).mul_f64(WAIT_MARGIN) + cost;
-        if is_late {
-            self.note_overload();
-        }
-        is_late
-    }
-
-    /// How long the first call has waited.
-    pub fn waited_ticks(&self) -> u64 {
-        (self.waiting.front()).map_or(0, |first| self.ticks - first.since_tick)
-    }
-
-    pub fn pop(&mut self) -> Option<T> {
+    fn take_first(&mut self) -> Option<Waiting<T>> {
         let first = self.waiting.pop_front()?;
         self.bytes -= first.bytes;
-        Some(first.call)
+        Some(first)
     }
 
-    /// Removes the first call if it has waited too long.
-    pub fn pop_overdue(&mut self) -> Option<T> {
-        let is_overdue = self.waited_ticks() > self.wait_ticks_max;
-        (is_overdue && LaterRule::OverloadIsRefused.is_kept()).then(|| self.pop())?
+    fn put_back(&mut self, waiting: Waiting<T>) {
+        self.bytes += waiting.bytes;
+        self.waiting.push_back(waiting);
     }
 
-    pub fn drain(&mut self) -> impl Iterator<Item = T> {
-        std::iter::from_fn(|| self.pop())
-    }
-
-    pub fn count_served(&mut self) {
-        self.speed.add(1, Duration::ZERO);
-    }
-
-    /// The state machine has spent this time on the calls.
-    pub fn charge(&mut self, time: Duration) {
-        self.speed.add(0, time);
-    }
-
-    /// How many calls the state machine can serve in this time, by the last election timeout.
-    pub fn capacity(&self, time: Duration) -> usize {
-        let lately = self.speed.lately();
-        let growth = time.div_duration_f64(lately.time).min(GROWTH_MAX);
-        (lately.count as f64 * growth).ceil() as usize
-    }
-
-    pub fn tick(&mut self) {
-        self.ticks += 1;
-        self.speed.tick();
-        if self.ticks.is_multiple_of(ELECTION_TICKS.into()) {
-            self.pause_ticks = [0, self.pause_ticks[0]];
+    fn notice_idleness(&mut self) {
+        if self.waiting.is_empty() && self.under_way == 0 {
+            self.meter.end_work();
         }
     }
 }
@@ -220,92 +281,111 @@ mod tests {
     use super::*;
     use crate::NodeId;
 
-    fn queue() -> Queue<usize> {
-        let members = [(NodeId(1), "localhost:1")];
-        Queue::new(&Config::new("test", NodeId(1), "dir", members))
+    const PATIENT: Duration = Duration::MAX;
+
+    /// A queue that serves one call per tick of 50 ms. A call is the time that its caller waits.
+    struct Bench {
+        queue: Queue<(Instant, Duration)>,
+        now: Instant,
+    }
+
+    impl Bench {
+        fn new() -> Self {
+            let members = [(NodeId(1), "localhost:1")];
+            Bench {
+                queue: Queue::new(&Config::new("test", NodeId(1), "dir", members)),
+                now: rt::now(),
+            }
+        }
+
+        /// Returns how many calls are taken.
+        fn offer(&mut self, calls: usize, bytes: usize, timeout: Duration) -> usize {
+            let push = |_| (self.queue).push((self.now, timeout), bytes, timeout, self.now);
+            (0..calls).map(push).filter(Result::is_ok).count()
+        }
+
+        fn time_left(&self) -> impl Fn(&(Instant, Duration)) -> Duration + use<> {
+            let now = self.now;
+            move |(began, timeout)| timeout.saturating_sub(now - *began)
+        }
+
+        /// Returns how many calls are refused.
+        fn tick(&mut self) -> usize {
+            self.now += self.queue.tick;
+            self.queue.tick(self.time_left(), self.now).len()
+        }
+
+        /// Returns how many calls are refused meanwhile.
+        fn serve(&mut self, calls: usize, ending: Ending) -> usize {
+            let mut refused = 0;
+            for _ in 0..calls {
+                let (_, ticket) = self.queue.pop(self.time_left(), self.now).unwrap();
+                refused += self.tick();
+                self.queue.finish(ticket.unwrap(), ending, self.now);
+            }
+            refused
+        }
     }
 
     #[test]
     fn a_burst_is_bounded_only_by_its_count_and_its_bytes() {
-        let (mut small, mut large) = (queue(), queue());
-        assert_eq!((0..).find(|n| small.push(*n, 0).is_err()), Some(4096));
-        assert_eq!((0..).find(|n| large.push(*n, 1 << 20).is_err()), Some(64));
-        assert_eq!((large.pop(), large.push(64, 1 << 20)), (Some(0), Ok(())));
+        let (mut small, mut large) = (Bench::new(), Bench::new());
+        assert_eq!(small.offer(1, 0, PATIENT), 1);
+        small.serve(1, Ending::Answered);
+        assert_eq!(small.offer(5000, 0, Duration::from_millis(1)), 4096);
+        assert_eq!(large.offer(100, 1 << 20, PATIENT), 64);
+        large.serve(1, Ending::Answered);
+        assert_eq!(large.offer(100, 1 << 20, PATIENT), 1);
     }
 
-    /// A queue whose state machine has spent all its time on so many calls per tick, and that has
-    /// just been given this many calls.
-    fn busy_queue(served_per_tick: usize, calls: usize) -> Queue<usize> {
-        let mut queue = queue();
-        pass(&mut queue, served_per_tick, ELECTION_TICKS);
-        assert_eq!(fill(&mut queue, calls), calls);
-        queue
-    }
-
-    fn pass(queue: &mut Queue<usize>, served_per_tick: usize, ticks: u32) {
-        for _ in 0..ticks {
-            (0..served_per_tick).for_each(|_| queue.count_served());
-            queue.charge(queue.tick);
-            queue.tick();
+    #[test]
+    fn a_crowd_that_is_served_in_time_is_served_in_order() {
+        let mut bench = Bench::new();
+        assert_eq!(bench.offer(90, 0, PATIENT), 90);
+        for _ in 0..500 {
+            assert_eq!(bench.serve(1, Ending::Answered), 0);
+            assert_eq!(bench.offer(1, 0, PATIENT), 1);
         }
-    }
-
-    /// Returns how many calls are taken.
-    fn fill(queue: &mut Queue<usize>, calls: usize) -> usize {
-        (0..calls).filter(|n| queue.push(*n, 0).is_ok()).count()
+        assert!(!bench.queue.is_overloaded());
     }
 
     #[test]
-    fn a_queue_that_has_stood_stays_short_until_the_refusals_cease() {
-        for (served_per_tick, short) in [(0, 2), (10, 20)] {
-            let mut queue = busy_queue(served_per_tick, 1);
-            pass(&mut queue, served_per_tick, ELECTION_TICKS);
-            fill(&mut queue, 1000);
-            assert_eq!(queue.len(), short.max(16));
-            for _ in 0..2 * ELECTION_TICKS {
-                queue.drain().for_each(drop);
-                pass(&mut queue, served_per_tick, 1);
-                assert_eq!(fill(&mut queue, 1000), short);
-            }
-            queue.drain().for_each(drop);
-            pass(&mut queue, served_per_tick, ELECTION_TICKS / 2);
-            assert_eq!(fill(&mut queue, 1000), 1000);
+    fn deadlines_count_once_a_call_has_waited_for_half_of_its_time() {
+        let (mut bench, timeout) = (Bench::new(), Duration::from_secs(2));
+        bench.offer(100, 0, timeout);
+        assert_eq!(bench.serve(19, Ending::Answered), 0);
+        // The second that is left is enough for 20 calls, and half of that is the margin.
+        assert!((68..=72).contains(&bench.serve(1, Ending::Answered)));
+        assert_eq!(bench.offer(100, 0, timeout / 4), 0);
+        bench.offer(100, 0, timeout);
+        assert!((18..=21).contains(&bench.queue.waiting.len()));
+        bench.queue.drain();
+        assert_eq!(bench.offer(2, 0, Duration::from_millis(1)), 1);
+        for _ in 0..CALM_TICKS {
+            bench.tick();
         }
+        assert_eq!(bench.offer(100, 0, timeout / 4), 100);
     }
 
     #[test]
-    fn an_overloaded_queue_lasts_from_one_batch_of_calls_to_the_next() {
-        let mut queue = busy_queue(10, 0);
-        assert!(queue.has_missed(Duration::ZERO, UnderWay::default()));
-        assert_eq!(fill(&mut queue, 1000), 20);
-        queue.drain().for_each(drop);
-        pass(&mut queue, 10, 5);
-        assert!((50..=61).contains(&fill(&mut queue, 1000)));
-    }
-
-    #[test]
-    fn a_deadline_counts_once_a_caller_has_waited_in_vain() {
-        // Each call takes 50 ms.
-        let (mut queue, idle) = (busy_queue(1, 2), UnderWay::default());
-        let ms = Duration::from_millis;
-        assert!(!queue.is_hopeless(ms(1), idle));
-        assert!(queue.has_missed(ms(0), idle));
-        assert!(queue.is_hopeless(ms(149), idle));
-        assert!(!queue.is_hopeless(ms(300), idle));
-        assert!(queue.has_missed(ms(49), idle));
-        assert!(!queue.has_missed(ms(51), idle));
-        queue.drain().for_each(drop);
-        assert!(!queue.is_hopeless(ms(1), idle));
+    fn callers_that_leave_without_warning_show_their_patience() {
+        let mut bench = Bench::new();
+        bench.offer(100, 0, PATIENT);
+        for ending in [Ending::InVain, Ending::Answered].repeat(9) {
+            assert_eq!(bench.serve(1, ending), 0);
+        }
+        // These have taken a second.
+        bench.serve(2, Ending::InVain);
+        assert_eq!(bench.tick(), 79);
+        bench.offer(100, 0, PATIENT);
+        assert!((8..=11).contains(&bench.queue.waiting.len()));
     }
 
     #[test]
     fn no_call_waits_longer_than_five_election_timeouts() {
-        let mut queue = queue();
-        queue.push(7, 0).unwrap();
-        let overdue_at = (1..).find(|_| {
-            queue.tick();
-            queue.pop_overdue().is_some()
-        });
-        assert_eq!(overdue_at, Some(5 * ELECTION_TICKS + 1));
+        let mut bench = Bench::new();
+        bench.offer(1, 0, PATIENT);
+        let refused_at = (1..).find(|_| bench.tick() == 1);
+        assert_eq!(refused_at, Some(5 * ELECTION_TICKS + 1));
     }
 }

@@ -1,4 +1,4 @@
-//! Measures how fast the state machine does one kind of work, over an election timeout of ticks.
+//! Measures how fast one kind of work is done, over an election timeout of ticks with work.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,7 +12,7 @@ pub struct Speed {
     earlier: VecDeque<Done>,
 }
 
-/// A number of calls or entries, and the state machine's time for them.
+/// A number of calls or entries, and the time for them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Done {
     pub count: u64,
@@ -43,17 +43,14 @@ impl Speed {
         }
     }
 
-    pub fn tick(&mut self) {
+    /// Counts only the ticks with work, so that the speed is still known after a pause.
+    pub fn tick_unless_idle(&mut self) {
+        if self.earlier.back() == Some(&self.total) {
+            return;
+        }
         if self.earlier.len() > ELECTION_TICKS as usize {
             self.earlier.pop_front();
         }
         self.earlier.push_back(self.total);
-    }
-
-    /// Counts only the ticks with work, so that the speed is still known after a pause.
-    pub fn tick_unless_idle(&mut self) {
-        if self.earlier.back() != Some(&self.total) {
-            self.tick();
-        }
     }
 }

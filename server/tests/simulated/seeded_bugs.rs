@@ -49,29 +49,28 @@ const LOST_COMMIT: &[&str] = &[
 ];
 
 bugs! {
-    Rule::FailedSyncsAreFinal, 1822, LOST_FILES, quick;
+    Rule::FailedSyncsAreFinal, 1928, LOST_FILES, quick;
     Rule::SegmentsAreWrittenBeforeTheyAreNamed, 291, LOST_FILES, quick;
-    Rule::CleaningWaitsForTheSnapshot, 1378, LOST_FILES, quick;
-    Rule::OneVoteATerm, 676, &["two leaders of term"], quick;
+    Rule::CleaningWaitsForTheSnapshot, 1382, LOST_FILES, quick;
+    Rule::OneVoteATerm, 679, &["two leaders of term"], quick;
     Rule::FollowersAcknowledgeWhatIsDurable, 434, &["remembers more of it"], quick;
     Rule::ReadsAskAQuorum, 1455, &["not linearizable"], quick;
     Rule::InstallsBringTheirMembers, 164, &["two memberships at"], quick;
     LaterRule::MachinesRunOutsideTheNode, 6, &["does not report its status"], slow;
     LaterRule::StalledLeadersHandOver, 859, &["the disk of leader"], quick;
-    LaterRule::LaggingLeadersHandOver, 118, &["the state machine of leader"], quick;
-    LaterRule::SuccessorsHaveApplied, 127, &["hands over to node"], slow;
-    LaterRule::PiecesFollowTheLink, 6425, &["unavailable"], thin;
-    LaterRule::LogsAreKeptForCatchingUp, 622, &["does not catch up"], thin;
+    LaterRule::SuccessorsHaveApplied, 210, &["hands over to node"], slow;
+    LaterRule::PiecesFollowTheLink, 6904, &["unavailable"], thin;
+    LaterRule::LogsAreKeptForCatchingUp, 639, &["does not catch up"], thin;
     LaterRule::LearnersThatKeepUpArePromoted, 250, &["is not promoted"], distant;
-    LaterRule::ChangesKeepAWorkingMajority, 3574, &["accepts the voters"], quick;
+    LaterRule::ChangesKeepAWorkingMajority, 3883, &["accepts the voters"], quick;
     LaterRule::RemovedMembersAreTold, 104, &["is not told of its removal"], quick;
     LaterRule::SnapshotsFollowFreeSpace, 289, &["out of space"], finite;
-    LaterRule::TrailsFollowFreeSpace, 500, &["out of space"], finite;
+    LaterRule::TrailsFollowFreeSpace, 953, &["out of space"], finite;
     LaterRule::FollowersCatchUpToRead, 2, &["not linearizable"], quick;
     LaterRule::LostForwardsAreUnknown, 111, &["reported as without effect", "two indexes of the write"], quick;
     LaterRule::DamagedTailsAreNotTorn, 1141, &["no repair", "two terms of committed entry", "has another history"], damaged;
     LaterRule::DamagedFilesAreKept, 61, &["no repair"], damaged;
-    LaterRule::LostEntriesStillCountInVotes, 781, LOST_COMMIT, damaged;
+    LaterRule::LostEntriesStillCountInVotes, 829, LOST_COMMIT, damaged;
     LaterRule::ForgetfulMembersDoNotVote, 109, LOST_COMMIT, damaged;
     LaterRule::PeersRememberIncarnations, 173, LOST_COMMIT, damaged;
     LaterRule::EntriesAreGatheredWithoutALeader, 21, &["no repair"], damaged;
