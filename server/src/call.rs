@@ -231,7 +231,8 @@ pub enum Answer {
     Index(u64),
     /// A snapshot that covers this entry is not saved yet.
     Saving(u64),
-    /// The read waits for a slow query, perhaps its own. Another answer follows.
+    /// A read waits for a slow query, perhaps its own, or a command for earlier entries. Another
+    /// answer follows.
     Working,
 }
 

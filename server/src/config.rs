@@ -245,7 +245,8 @@ pub struct ClientConfig {
     /// How long a call may take, with its retries. Default: 10 s.
     pub timeout: Duration,
     /// How long to wait for one server's answer before trying the next. Within a call, it doubles
-    /// for a server each time that it runs out. A slow handshake is not waited for. Default: 2 s.
+    /// for a server each time that it runs out. It begins anew whenever the server reports progress.
+    /// A slow handshake is not waited for. Default: 2 s.
     pub attempt_timeout: Duration,
     /// The IDs in `members` only number the addresses.
     pub(crate) is_balanced: bool,

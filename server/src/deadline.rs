@@ -25,11 +25,11 @@ impl Deadline {
         Fields::default().with(Field::TimeLeft, &time_left_ms)
     }
 
-    /// The deadline of a call that has just arrived.
-    pub fn from_fields(fields: &Fields) -> Result<Option<Self>, WireError> {
+    /// The deadline of a call whose first bytes have `arrived` then.
+    pub fn from_fields(fields: &Fields, arrived: rt::Instant) -> Result<Option<Self>, WireError> {
         let time_left_ms: Option<u32> = fields.get(Field::TimeLeft)?;
         Ok(time_left_ms.map(|ms| Deadline {
-            began: rt::now(),
+            began: arrived,
             timeout: Duration::from_millis(ms.into()),
         }))
     }

@@ -16,6 +16,11 @@ use crate::{ClientConfig, Error, NodeId, lock, rt};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(2);
 pub(super) const BACKOFF_MAX: Duration = Duration::from_millis(50);
+/// A busy server must receive a whole call to refuse it. So the backoff counts once more for each of
+/// these in the call.
+const BACKOFF_BYTES: usize = 8 << 10;
+/// A call keeps at most one in so many parts of its timeout for a busy server's last answer.
+const RESERVE_PARTS: u32 = 8;
 /// If a handshake takes this long, another server is connected to as well. It doubles each time.
 const HEDGE_MIN: Duration = Duration::from_millis(50);
 /// Behind a load balancer, one refusal may be that of a single member.
@@ -32,6 +37,8 @@ struct Attempts {
     /// How long to wait for each server, where that is no longer `attempt_timeout`.
     patience: BTreeMap<NodeId, Duration>,
     problems: BTreeMap<NodeId, String>,
+    /// The longest time that a server has taken to say that it is busy.
+    busy_time: Duration,
     /// How often each server has refused for good. `None` once any has accepted a connection.
     refusals: Option<BTreeMap<NodeId, usize>>,
 }
@@ -54,6 +61,10 @@ impl Client {
         call.map_or(Ok(()), Call::validate)
             .map_err(Error::Refused)?;
         let command = self.unsettled.as_ref().filter(|_| call.is_none());
+        let body = call
+            .map(Call::body)
+            .or(command.map(|command| &*command.body));
+        let weight = 1 + (body.unwrap_or_default().len() / BACKOFF_BYTES) as u32;
         let mut may_have_effect = command.is_some_and(|command| command.sent.is_some());
         let mut attempts = Attempts {
             began: rt::now(),
@@ -62,6 +73,7 @@ impl Client {
             hedge: HEDGE_MIN,
             patience: BTreeMap::new(),
             problems: BTreeMap::new(),
+            busy_time: Duration::ZERO,
             refusals: Some(BTreeMap::new()),
         };
         let mut backoff = BACKOFF_MIN;
@@ -69,6 +81,7 @@ impl Client {
         while let Some((asked, connected)) = self.connect(&mut attempts).await {
             let patience = self.patience(&attempts, asked);
             let (mut was_sent, mut is_redirected) = (false, false);
+            let (asked_at, mut pause) = (rt::now(), backoff);
             let connected = connected.and_then(|line| self.pin.check(&line).map(|()| line));
             attempts.note(asked, &connected);
             let result = match connected {
@@ -92,7 +105,13 @@ impl Client {
                     self.follow(None, None);
                     why
                 }
-                Ok(Answer::Busy(why)) => why,
+                Ok(Answer::Busy(why)) => {
+                    attempts.busy_time = attempts.busy_time.max(asked_at.elapsed());
+                    if was_sent {
+                        pause = (weight * backoff).min(self.config.attempt_timeout.max(backoff));
+                    }
+                    why
+                }
                 Ok(Answer::Unknown(why)) => {
                     may_have_effect = true;
                     why
@@ -140,7 +159,9 @@ impl Client {
             if may_follow_at_once {
                 // An attempt in the last moment would be cut short, and leave the outcome unknown.
                 let left = self.time_left(attempts.began).unwrap_or_default();
-                rt::sleep(if left < 2 * backoff { left } else { backoff }).await;
+                let reserve = (2 * attempts.busy_time).min(self.config.timeout / RESERVE_PARTS);
+                let is_last = left < pause + backoff + reserve;
+                rt::sleep(if is_last { left } else { pause }).await;
                 backoff = (2 * backoff).min(BACKOFF_MAX);
             }
         }
@@ -266,7 +287,7 @@ impl Client {
         self.turn
     }
 
-    /// Gives up on a silent server, but waits for a slow query until the call's time is over.
+    /// Gives up on a silent server, but waits for one that reports progress until the call's time is over.
     async fn attempt_within(
         &mut self,
         attempts: &mut Attempts,
@@ -278,7 +299,7 @@ impl Client {
             self.time_left(attempts.began).unwrap_or_default(),
             self.patience(attempts, to),
         );
-        let working = (call.is_some_and(Call::is_read) && patience < left).then(Working::default);
+        let working = (call.is_none_or(Call::is_read) && patience < left).then(Working::default);
         let deadline = Deadline {
             began: attempts.began,
             timeout: self.config.timeout,
@@ -287,9 +308,10 @@ impl Client {
         let attempt = unless_silent(left.min(patience), working.as_ref(), attempt);
         let answer = match working {
             None => attempt.await,
-            Some(_) => rt::timeout(left, attempt)
-                .await
-                .or(Err(WireError::TimedOut("while a query runs")))?,
+            Some(_) => rt::timeout(left, attempt).await.or(Err(match call {
+                Some(_) => WireError::TimedOut("while a query runs"),
+                None => NO_ANSWER,
+            }))?,
         };
         answer.unwrap_or(Err(NO_ANSWER))
     }
@@ -313,7 +335,7 @@ impl Client {
                 }),
             ) => Ok(&*call),
             (None, Some(Unsettled { body, sent, .. })) => {
-                let named = self.sessions.name(&mut line, body).await?;
+                let named = self.sessions.name(&mut line, body, working).await?;
                 named.map(|call| &*sent.insert(call))
             }
             (None, None) => unreachable!("`retry` has checked"),

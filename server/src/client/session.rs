@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::call::{Answer, Call, Session};
-use crate::net::Line;
+use crate::net::{Line, Working};
 use crate::rt;
 use crate::wire::WireError;
 
@@ -32,6 +32,7 @@ impl Sessions {
         &mut self,
         line: &mut Line,
         body: &[u8],
+        working: Option<&Working>,
     ) -> Result<Result<Call, Answer>, WireError> {
         let body = body.to_vec();
         loop {
@@ -48,7 +49,7 @@ impl Sessions {
                     (session, Call::Register(session.client))
                 }
             };
-            match line.exchange(&call).await? {
+            match line.exchange_reporting(&call, None, working).await? {
                 Answer::Registered => self.registered = Some((session, rt::now())),
                 Answer::Expired => self.expire(),
                 Answer::NoSessions => break,

@@ -103,7 +103,7 @@ pub async fn serve(
 }
 
 fn working_for(call: &Call) -> Option<Working> {
-    call.is_read().then(Working::default)
+    (call.is_read() || call.is_command()).then(Working::default)
 }
 
 pub async fn serve_shared(
@@ -117,7 +117,7 @@ pub async fn serve_shared(
     // A call holds its permits until its answer is sent. One call needs none of the common ones,
     // so that clients which read no answers can't stop the others.
     let (own, first) = (&Semaphore::new(CALLS_MAX), &Semaphore::new(1));
-    // Bounds the words of slow queries that wait for a client which does not read.
+    // Bounds the reports of `Working` that wait for a client which does not read.
     let reports = Semaphore::new(CALLS_MAX);
     let (done, mut answers) = mpsc::unbounded_channel();
     let under_way = &Mutex::new(BTreeMap::<u64, AbortHandle>::new());
@@ -287,7 +287,10 @@ async fn receive<'a>(
     shared: &'a Shared,
     framed: &mut Framed<impl AsyncRead + Unpin>,
 ) -> Result<Received<'a>, WireError> {
-    let memory = shared.buffers.reserve_call(framed.next_len().await?).await;
+    let bytes = framed.next_len().await?;
+    // A large call may spend most of its caller's time in its socket.
+    let arrived = rt::now();
+    let memory = shared.buffers.reserve_call(bytes).await;
     let mut moved = framed.bytes_moved();
     while memory.is_some() && !is_done_in_time(shared, framed.fill()).await? {
         check_progress(shared, &mut moved, framed.bytes_moved())?;
@@ -296,7 +299,7 @@ async fn receive<'a>(
     Ok(Received {
         call,
         number: fields.get(Field::CallNumber)?,
-        deadline: Deadline::from_fields(&fields)?,
+        deadline: Deadline::from_fields(&fields, arrived)?,
         memory,
     })
 }

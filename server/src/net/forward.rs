@@ -47,11 +47,12 @@ pub async fn route(
             Box::pin(forward(shared, &call, deadline, working)).await
         }
         call => {
-            let buffers = &shared.buffers;
+            let (buffers, is_read) = (&shared.buffers, call.is_read());
             return tokio::select! {
                 biased;
                 held = shared.call(call, Some(Remote { buffers, deadline })) => held,
-                never = report_slow_queries(shared, working) => never,
+                never = report_slow_queries(shared, working), if is_read => never,
+                never = report_applying(shared, working), if !is_read => never,
             };
         }
     };
@@ -68,6 +69,20 @@ async fn report_slow_queries(shared: &Shared, working: Option<&Working>) -> ! {
     loop {
         rt::sleep(shared.config.tick()).await;
         if shared.activities.machine.lasting(0) == Some(Doing::Query) {
+            working.report();
+        }
+    }
+}
+
+/// Commands are served in order, so each entry that is applied brings a command closer to its answer.
+async fn report_applying(shared: &Shared, working: Option<&Working>) -> ! {
+    let Some(working) = working else {
+        std::future::pending::<!>().await
+    };
+    loop {
+        let before = *lock(&shared.applied);
+        rt::sleep(shared.config.poll_period()).await;
+        if *lock(&shared.applied) > before {
             working.report();
         }
     }
@@ -128,7 +143,7 @@ async fn forward(
     let is_gone = async {
         changed.await;
         // A former leader still answers the query that it is running.
-        if working.is_some() {
+        if working.is_some() && call.is_read() {
             unless_silent(
                 shared.config.election_timeout / 2,
                 working,

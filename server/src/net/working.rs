@@ -1,7 +1,8 @@
-//! Carries the word that a query still runs, from its server to whoever waits for the answer.
+//! Carries the word that a call still makes progress, from its server to whoever waits for the answer.
 //!
-//! A client that took the silence for a dead server would run the query at each member in turn. So
-//! a query that never returns fails its one call, and leaves the other members free.
+//! A client that took the silence for a dead server would run a query at each member in turn. So
+//! a query that never returns fails its one call, and leaves the other members free. A command would
+//! lose its place in the leader's queue, and its outcome would be unknown even if it is refused later.
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -82,17 +82,12 @@ async fn replace_the_leader(cluster: Cluster) -> Met {
         took < SUCCESSION_TIME,
         "no successor serves for {took:?}: {case:?}"
     );
-    // A slow successor is overloaded, and serves the callers that it has refused in no particular order.
-    let is_overloaded = matches!(burden, Burden::SlowFollowers);
     // A follower that is far behind may now belong to the majority.
     for _ in 0..3 {
         let began = now();
         write().await;
         let took = now() - began;
-        assert!(
-            is_overloaded || took < SUCCESSION_TIME,
-            "a write takes {took:?}: {case:?}"
-        );
+        assert!(took < SUCCESSION_TIME, "a write takes {took:?}: {case:?}");
     }
     Met::new()
 }
