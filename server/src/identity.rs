@@ -249,3 +249,29 @@ impl Identity {
 fn parse_format(text: &str) -> Option<u8> {
     text.lines().next()?.strip_prefix(PROGRAM)?.parse().ok()
 }
+
+/// The tickets are random, so no test of a whole server could write these files again.
+#[cfg(all(test, not(madsim)))]
+#[test]
+fn the_golden_files_of_version_3_are_what_a_server_writes() {
+    const TICKETS: [u64; 2] = [0x6d1f_03a4_9be2_5c77, 0x00c4_e87b_5a9d_1036];
+    let fs = afterimage_engine::fs::OsFs;
+    let blank = |id| Identity::blank(&Config::new("golden", NodeId(id), "", [(NodeId(id), "")]));
+    let mut founder = blank(1);
+    founder.ticket = None;
+    founder.origin.founders = vec![1, 2];
+    founder.origin.tickets = TICKETS.to_vec();
+    let mut unreached = blank(2);
+    unreached.ticket = Some(TICKETS[1]);
+    for identity in [founder, unreached] {
+        let dir = tempfile::tempdir().unwrap();
+        identity.create(&fs, dir.path()).unwrap();
+        let golden = format!("tests/golden/v6-tickets/node-{}/{NAME}", identity.id);
+        let golden = fs.read(&Path::new(env!("CARGO_MANIFEST_DIR")).join(golden));
+        let golden = String::from_utf8(golden.unwrap()).unwrap();
+        for name in [NAME, COPY_NAME] {
+            let written = fs.read(&dir.path().join(name)).unwrap();
+            assert_eq!(String::from_utf8(written).unwrap(), golden);
+        }
+    }
+}

@@ -243,3 +243,17 @@ impl Receipt {
         fs.sync_dir(parent.unwrap_or(Path::new(".")))
     }
 }
+
+#[cfg(all(test, not(madsim)))]
+#[test]
+fn the_golden_receipt_is_what_a_client_writes() {
+    let (fs, dir) = (afterimage_engine::fs::OsFs, tempfile::tempdir().unwrap());
+    let receipt = Receipt {
+        path: dir.path().join("receipt"),
+        cluster: "golden".to_owned(),
+    };
+    let tickets = Tickets([(1, 0x6d1f_03a4_9be2_5c77), (2, 0x00c4_e87b_5a9d_1036)].into());
+    receipt.store(&fs, &tickets).unwrap();
+    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/v6-tickets/receipt");
+    assert_eq!(fs.read(&receipt.path).unwrap(), fs.read(&golden).unwrap());
+}
