@@ -180,35 +180,29 @@ fn another_process_gets_the_same_digest() {
     );
 }
 
-/// In these seeds several calls wait at a follower at once.
 #[test]
 fn a_second_run_in_the_same_process_is_the_same() {
     let test = seeds(216..222).check_determinism();
     simulate(test, None, &|_| true, &mut Coverage::default()).unwrap();
 }
 
-/// In this seed a server is outvoted while it publishes a snapshot.
+/// Any change of the server changes what these seeds meet, so they guard no particular rule.
 #[test]
-fn a_save_that_is_cut_short_stops_no_rebuild() {
-    pass(629..630, &mut Coverage::default());
+fn seeds_that_have_once_failed_pass() {
+    for seed in [508, 629, 94_100_612] {
+        pass(seed..seed + 1, &mut Coverage::default());
+    }
 }
 
-/// In this seed a server restarts while the leader is handing over to it.
-#[test]
-fn a_handover_ends_if_its_successor_restarts() {
-    pass(508..509, &mut Coverage::default());
-}
-
-/// In this seed a founder is removed while it is away, before it has caught up.
-#[test]
-fn a_founder_that_has_just_begun_learns_of_its_removal() {
-    pass(94_100_612..94_100_613, &mut Coverage::default());
-}
-
-/// In this seed the leader's state machine is slow, and reads take two thirds of its time.
+/// In this seed the leader's state machine is slow, beside crowds of commands, reads and stale reads.
 #[test]
 fn a_slow_leader_hands_over_under_a_mixed_overload() {
-    pass(94_200_259..94_200_260, &mut Coverage::default());
+    let mut coverage = Coverage::default();
+    pass(94_200_259..94_200_260, &mut coverage);
+    let missing = missing(&coverage);
+    for seen in [Seen::MachineLimpsForGood, Seen::CrowdServed] {
+        assert!(!missing.contains(&&seen), "the seed has no {seen:?}");
+    }
 }
 
 /// The campaign has found a client that gave up each attempt just before its answer, for ever.
