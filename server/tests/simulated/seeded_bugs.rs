@@ -55,12 +55,12 @@ bugs! {
     Rule::OneVoteATerm, 679, &["two leaders of term"], quick;
     Rule::FollowersAcknowledgeWhatIsDurable, 434, &["remembers more of it"], quick;
     Rule::ReadsAskAQuorum, 1455, &["not linearizable"], quick;
-    Rule::InstallsBringTheirMembers, 164, &["two memberships at"], quick;
+    Rule::InstallsBringTheirMembers, 182, &["two memberships at"], quick;
     LaterRule::MachinesRunOutsideTheNode, 6, &["does not report its status"], slow;
     LaterRule::StalledLeadersHandOver, 859, &["the disk of leader"], quick;
     LaterRule::SuccessorsHaveApplied, 210, &["hands over to node"], slow;
     LaterRule::PiecesFollowTheLink, 6904, &["unavailable"], thin;
-    LaterRule::LogsAreKeptForCatchingUp, 639, &["does not catch up"], thin;
+    LaterRule::LogsAreKeptForCatchingUp, 796, &["does not catch up"], thin;
     LaterRule::LearnersThatKeepUpArePromoted, 250, &["is not promoted"], distant;
     LaterRule::ChangesKeepAWorkingMajority, 3883, &["accepts the voters"], quick;
     LaterRule::RemovedMembersAreTold, 104, &["is not told of its removal"], quick;
