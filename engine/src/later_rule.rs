@@ -222,7 +222,7 @@ pub enum LaterRule {
     FutileHandoversBackOff,
     /// Commands, linearizable reads and stale reads get equal shares of the state machine.
     CallsShareTheMachine,
-    /// A leader proposes only the commands that its state machine will soon have time for.
+    /// A leader proposes only the commands that it can answer soon.
     ProposalsFollowTheMachine,
     /// A leader proposes no faster than a majority of the voters applies.
     ProposalsFollowAMajority,
@@ -278,11 +278,12 @@ pub enum LaterRule {
     RestoredClustersAreNew,
     /// A restored cluster's terms are above those that its predecessors have reached.
     RestoresRaiseTheTerm,
-    /// A client uses only the cluster that has served it first.
+    /// A client uses only the cluster that has served it first, or that its receipt names.
     ClientsPinTheCluster,
     /// A joiner without entries belongs to the cluster whose leader calls it.
     JoinersFollowTheLeader,
-    /// A member on an empty directory takes the founders from its peers, not from its settings.
+    /// A server on an empty directory takes the founders from its peers, or from a founding that names
+    /// that directory.
     WipedMembersLearnTheFounders,
     /// A restored directory gets its name only once it is complete.
     RestoresAreAtomic,

@@ -32,6 +32,7 @@ mod seed;
 mod shrink;
 mod status;
 mod systems;
+mod tested_build;
 mod trust;
 
 use std::process::ExitCode;

@@ -22,11 +22,11 @@ use crate::clock::Stopwatch;
 use crate::error::{self, Error};
 use crate::json::{self, Number, hex};
 use crate::junit::Junit;
-use crate::merge::{Build, WithBuild};
 use crate::out::progress::Progress;
 use crate::out::style::{YELLOW, styled};
 use crate::out::{Out, delivered, note, sinks};
 use crate::status::Status;
+use crate::tested_build::{Build, WithBuild};
 use crate::{cli, files, interrupt, seed};
 
 /// At most this many failures are reported in full: the first of each kind.

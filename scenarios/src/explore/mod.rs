@@ -28,11 +28,11 @@ use crate::files;
 use crate::interrupt;
 use crate::json;
 use crate::junit::Junit;
-use crate::merge::{Build, WithBuild};
 use crate::out::progress::Progress;
 use crate::out::sinks;
 use crate::program;
 use crate::status::Status;
+use crate::tested_build::{Build, WithBuild};
 
 pub fn explore(args: &ExploreArgs) -> Result<Status, Error> {
     match recording_in(args).map_err(Error::Other)? {

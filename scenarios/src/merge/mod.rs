@@ -1,7 +1,6 @@
 //! `afterimage merge`: combines the JSON reports of shards into the report of the whole. A shard is
 //! the part of a campaign or of a search that one machine ran, with `--shard K/N`.
 
-mod build;
 mod campaign;
 mod search;
 
@@ -17,7 +16,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-pub use self::build::{Build, WithBuild};
 use crate::campaign::report::{Budget, CampaignReport};
 use crate::cli::MergeArgs;
 use crate::error::Error;
@@ -27,6 +25,7 @@ use crate::json;
 use crate::junit::Junit;
 use crate::out::{Out, sinks};
 use crate::status::Status;
+use crate::tested_build::Build;
 
 pub fn merge(args: &MergeArgs) -> Result<Status, Error> {
     let mut reports = Vec::new();

@@ -29,7 +29,7 @@ use crate::status::Status;
 use crate::{files, interrupt, trust};
 pub use junit::write_junit;
 pub use kill::kill;
-pub use named_files::{hash as hash_of_file, named_paths};
+pub use named_files::named_paths;
 pub use replay::replay;
 use reporter::{Outputs, Reporter};
 pub use reporter::{replay_command, status, text_options};

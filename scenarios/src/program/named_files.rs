@@ -6,11 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
-use std::fs::{self, File};
-use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::error::Error;
+use crate::tested_build::hash;
 
 const SEPARATORS: &str = ";,=&|<>()[]`";
 
@@ -62,22 +61,10 @@ fn words(texts: &[OsString]) -> BTreeSet<String> {
     words
 }
 
-pub fn hash(path: &Path) -> io::Result<String> {
-    let mut hasher = blake2b_simd::Params::new().hash_length(16).to_state();
-    match File::open(path) {
-        Ok(mut file) => drop(io::copy(&mut file, &mut hasher)?),
-        // A program such as `sudo` may be executable without being readable.
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-            let found = fs::metadata(path)?;
-            hasher.update(format!("{} {:?}", found.len(), found.modified()?).as_bytes());
-        }
-        Err(error) => return Err(error),
-    }
-    Ok(hasher.finalize().to_hex().to_string())
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

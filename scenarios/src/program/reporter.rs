@@ -20,10 +20,10 @@ use crate::error::Error;
 use crate::files::{self, DEFAULT_DIR};
 use crate::interrupt;
 use crate::junit::Junit;
-use crate::merge::{Build, WithBuild};
 use crate::out::progress::Progress;
 use crate::out::{Out, Sink, delivered, privacy, sinks, style};
 use crate::status::Status;
+use crate::tested_build::{Build, WithBuild};
 
 /// Where the results go.
 pub(super) struct Outputs {

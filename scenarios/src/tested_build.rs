@@ -2,6 +2,8 @@
 #![allow(clippy::disallowed_methods)] // The running program is a real file.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io;
 use std::path::Path;
 
 use afterimage_disk::__private::safe_line;
@@ -9,7 +11,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::error::Error;
-use crate::program::hash_of_file;
 
 /// The name of this program among the tested files.
 const OWN_NAME: &str = "(afterimage)";
@@ -31,8 +32,8 @@ impl Build {
     /// For code that is linked into this program: the engine, or a user's protocol.
     pub fn of_this_program() -> Result<Self, Error> {
         let path = std::env::current_exe().map_err(Error::io("find", Path::new(OWN_NAME)))?;
-        let hash = hash_of_file(&path).map_err(Error::io("read", &path))?;
-        Ok(Build([(OWN_NAME.to_owned(), hash)].into()))
+        let own = hash(&path).map_err(Error::io("read", &path))?;
+        Ok(Build([(OWN_NAME.to_owned(), own)].into()))
     }
 
     pub fn of_files(mut hashes: BTreeMap<String, String>) -> Self {
@@ -43,7 +44,7 @@ impl Build {
     }
 
     /// The report of the engine's workloads is a list, whose entries have one build.
-    pub(super) fn in_report(report: &Value) -> Result<Self, serde_json::Error> {
+    pub fn in_report(report: &Value) -> Result<Self, serde_json::Error> {
         let field = report.get(0).unwrap_or(report).get("build");
         field.map_or(Ok(Build::default()), Build::deserialize)
     }
@@ -62,7 +63,7 @@ impl Build {
     }
 
     /// How the report in the file `path` differs from that in `other_path`, as a gap with its remedy.
-    pub(super) fn gap(&self, path: &Path, other: &Self, other_path: &Path) -> Option<String> {
+    pub fn gap(&self, path: &Path, other: &Self, other_path: &Path) -> Option<String> {
         let changed = BTreeSet::from_iter(self.changed_in(other).chain(other.changed_in(self)));
         let how = if changed.is_empty() {
             return None;
@@ -77,4 +78,18 @@ impl Build {
             other_path.display()
         )))
     }
+}
+
+pub fn hash(path: &Path) -> io::Result<String> {
+    let mut hasher = blake2b_simd::Params::new().hash_length(16).to_state();
+    match File::open(path) {
+        Ok(mut file) => drop(io::copy(&mut file, &mut hasher)?),
+        // A program such as `sudo` may be executable without being readable.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            let found = fs::metadata(path)?;
+            hasher.update(format!("{} {:?}", found.len(), found.modified()?).as_bytes());
+        }
+        Err(error) => return Err(error),
+    }
+    Ok(hasher.finalize().to_hex().to_string())
 }
