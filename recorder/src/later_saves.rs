@@ -298,6 +298,8 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
             Outcome::Saved | Outcome::SavedAgain | Outcome::Idle if state.temp_files.is_some() => {
                 ()
             }
+            // A program that fails on these files anyway has no restart that a lock could stop.
+            Outcome::CannotRun(Omission::LaterRunFails(_)) if state.temp_files.is_some() => (),
             Outcome::Unlike if let Some(kill) = &state.temp_files => {
                 let names = named(kill.names.iter());
                 tested.left_out.insert(Omission::TempFilesUnlike(names));
