@@ -96,6 +96,28 @@ fn an_append_that_the_last_read_lacks_does_not_pass_at_any_level() {
 }
 
 #[test]
+fn an_edn_history_can_mark_its_final_reads() {
+    let shell = Shell::new();
+    for (mark, status) in [("", 3), (":final true", 1)] {
+        let steps = [
+            ("[:append 1 1]", ""),
+            ("[:r 1 [1]]", ""),
+            ("[:append 1 2]", ""),
+            ("[:r 1 [1]]", mark),
+        ];
+        let lines = steps.map(|(step, mark)| {
+            ["invoke", "ok"]
+                .map(|kind| {
+                    format!("{{:type :{kind} :f :txn :process 0 :value [{step}] {mark}}}\n")
+                })
+                .concat()
+        });
+        shell.put("h", &lines.concat());
+        shell.text(&format!("{CHECK} serializable"), status);
+    }
+}
+
+#[test]
 fn a_history_that_proves_nothing_does_not_pass() {
     let shell = Shell::new();
     for text in ["", &SKEW.replace("[1 3]", "[]").replace(":y [1]", ":y []")] {

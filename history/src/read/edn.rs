@@ -13,7 +13,7 @@ use super::ReadError;
 const DEPTH_MAX: usize = 128;
 
 /// Other fields may hold anything, such as a stack trace.
-const FIELDS: [&str; 5] = ["process", "type", "f", "key", "value"];
+const FIELDS: [&str; 6] = ["process", "type", "f", "key", "value", "final"];
 
 #[derive(Default)]
 pub(super) struct EdnReader {
