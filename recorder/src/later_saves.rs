@@ -295,9 +295,7 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
         match outcome {
             Outcome::FailsCheck => (),
             // That run was compared only with one on the same files, which may lose as much.
-            Outcome::Saved | Outcome::SavedAgain | Outcome::Idle if state.temp_files.is_some() => {
-                ()
-            }
+            Outcome::Saved | Outcome::SavedAgain | Outcome::Idle if state.temp_files.is_some() => {}
             // A program that fails on these files anyway has no restart that a lock could stop.
             Outcome::CannotRun(Omission::LaterRunFails(_)) if state.temp_files.is_some() => (),
             Outcome::Unlike if let Some(kill) = &state.temp_files => {

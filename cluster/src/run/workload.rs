@@ -208,19 +208,19 @@ impl ProgramRun {
                 && serde_json::from_str::<Value>(text).is_ok_and(|line| line["f"] == "append");
             self.survivors.follow(entry, is_append);
         }
-        let (written, read): (Vec<_>, Vec<_>) = match &self.history.operations {
-            Operations::Transactions(history, level) => (
-                history.appended_keys_at(entry.invoked).collect(),
-                history.checked_keys_at(entry.invoked, *level).collect(),
-            ),
-            _ => {
+        let (written, read): (Vec<_>, Vec<_>) =
+            if let Operations::Transactions(history, level) = &self.history.operations {
+                (
+                    history.appended_keys_at(entry.invoked).collect(),
+                    history.checked_keys_at(entry.invoked, *level).collect(),
+                )
+            } else {
                 let key_if = |is_so| Vec::from_iter(entry.key.as_deref().filter(|_| is_so));
                 (
                     key_if(entry.is_write),
                     key_if(!entry.is_write || entry.is_conditional),
                 )
-            }
-        };
+            };
         if self.healed_line.is_none() {
             for key in written {
                 self.old_keys.insert(key.to_owned());

@@ -61,7 +61,7 @@ pub fn refuse_changes<T: Send>(
         let mut refused = None;
         match &mount {
             Some((unobserved, allowed)) => {
-                unobserved(&mut || refused = refusal(caller, call, Some(allowed)))
+                unobserved(&mut || refused = refusal(caller, call, Some(allowed)));
             }
             None => refused = refusal(caller, call, None),
         }

@@ -90,11 +90,8 @@ pub fn run(mut campaign: Campaign, handling: &Handling) -> Result<Status, Error>
         None => Vec::new(),
     };
     let ([json, junit], mut out) = sinks([handling.json, handling.junit])?;
-    let build = match &campaign.cluster {
-        _ if !handling.is_shard || json.is_none() => None,
-        Some(cluster) => Some(Build::of_files(cluster.source.hashes.clone())),
-        None => Some(Build::of_this_program()?),
-    };
+    let is_for_merge = handling.is_shard && json.is_some();
+    let build = is_for_merge.then(|| build_of(&campaign)).transpose()?;
     let skipped = seed::file::print_skipped(&mut out, &skipped)?;
 
     let mut tally = Tally {
@@ -169,22 +166,24 @@ pub fn run(mut campaign: Campaign, handling: &Handling) -> Result<Status, Error>
         .iter()
         .map(|gap| format!("INCONCLUSIVE: {gap}"));
     delivered(github::notify(&mut out, texts.chain(gaps)));
-    json::write(
-        json,
-        &WithBuild {
-            report: &report,
-            build: build.as_ref(),
-        },
-    );
+    let (report, build) = (&report, build.as_ref());
+    json::write(json, &WithBuild { report, build });
     if let Some(junit) = tally.junit {
-        junit::finish(junit, &report);
+        junit::finish(junit, report);
     }
     for search in searches.values() {
         delivered(search.save().map_err(Error::from));
     }
-    match (report.status(), report.error) {
-        (Status::Ok | Status::Unproven, Some(error)) => Err(Error::Other(error)),
+    match (report.status(), &report.error) {
+        (Status::Ok | Status::Unproven, Some(error)) => Err(Error::Other(error.clone())),
         (status, _) => Ok(status),
+    }
+}
+
+fn build_of(campaign: &Campaign) -> Result<Build, Error> {
+    match &campaign.cluster {
+        Some(cluster) => Ok(Build::of_files(cluster.source.hashes.clone())),
+        None => Build::of_this_program(),
     }
 }
 

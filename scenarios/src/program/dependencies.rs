@@ -11,9 +11,9 @@ use afterimage_recorder::__private::{Inputs, is_optional_cache};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::named_files::hash;
 use crate::error::Error;
 use crate::json::hex;
+use crate::tested_build::hash;
 
 /// The variables that describe a shell, a terminal or a job, and so differ in the next one. A name
 /// that is missing here costs a new search, and never a false pass.

@@ -66,16 +66,7 @@ impl Client {
             .or(command.map(|command| &*command.body));
         let weight = 1 + (body.unwrap_or_default().len() / BACKOFF_BYTES) as u32;
         let mut may_have_effect = command.is_some_and(|command| command.sent.is_some());
-        let mut attempts = Attempts {
-            began: rt::now(),
-            is_of_operator: call.is_some_and(Call::is_of_operator),
-            dials: Dials::default(),
-            hedge: HEDGE_MIN,
-            patience: BTreeMap::new(),
-            problems: BTreeMap::new(),
-            busy_time: Duration::ZERO,
-            refusals: Some(BTreeMap::new()),
-        };
+        let mut attempts = Attempts::new(call.is_some_and(Call::is_of_operator));
         let mut backoff = BACKOFF_MIN;
         let mut may_follow_at_once = true;
         while let Some((asked, connected)) = self.connect(&mut attempts).await {
@@ -157,11 +148,7 @@ impl Client {
             // Not twice in a row: two servers may name each other.
             may_follow_at_once = !(is_redirected && may_follow_at_once);
             if may_follow_at_once {
-                // An attempt in the last moment would be cut short, and leave the outcome unknown.
-                let left = self.time_left(attempts.began).unwrap_or_default();
-                let reserve = (2 * attempts.busy_time).min(self.config.timeout / RESERVE_PARTS);
-                let is_last = left < pause + backoff + reserve;
-                rt::sleep(if is_last { left } else { pause }).await;
+                rt::sleep(self.fit_pause(&attempts, pause, backoff)).await;
                 backoff = (2 * backoff).min(BACKOFF_MAX);
             }
         }
@@ -175,6 +162,15 @@ impl Client {
         } else {
             Error::Unavailable(why)
         })
+    }
+
+    /// The pause lasts until the call's end if the next attempt would be cut short: it
+    /// would leave the outcome unknown.
+    fn fit_pause(&self, attempts: &Attempts, pause: Duration, backoff: Duration) -> Duration {
+        let left = self.time_left(attempts.began).unwrap_or_default();
+        let reserve = (2 * attempts.busy_time).min(self.config.timeout / RESERVE_PARTS);
+        let is_last = left < pause + backoff + reserve;
+        if is_last { left } else { pause }
     }
 
     /// Returns the connection to the target, or whichever is opened or fails first. `None` once the
@@ -373,6 +369,19 @@ impl Client {
 }
 
 impl Attempts {
+    fn new(is_of_operator: bool) -> Self {
+        Attempts {
+            began: rt::now(),
+            is_of_operator,
+            dials: Dials::default(),
+            hedge: HEDGE_MIN,
+            patience: BTreeMap::new(),
+            problems: BTreeMap::new(),
+            busy_time: Duration::ZERO,
+            refusals: Some(BTreeMap::new()),
+        }
+    }
+
     fn note(&mut self, id: NodeId, dialed: &Dialed) {
         match (dialed, &mut self.refusals) {
             (Ok(_), refusals) => *refusals = None,
