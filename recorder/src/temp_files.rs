@@ -2,7 +2,7 @@
 //! removes again. They hold no data, but a kill leaves them, and a lock among them can stop the next run.
 //!
 //! No rule tells a lock from a scratch file. So the recording notes when each of them existed, and some
-//! runs after a kill find them all. A file with a random name then makes no difference.
+//! runs after a kill find them. A file with a random name then makes no difference.
 
 #![allow(clippy::disallowed_methods)] // Real programs, real files.
 
@@ -43,7 +43,7 @@ pub(crate) struct TempFile {
     mode: u32,
     uid: u32,
     gid: u32,
-    /// What a lock contains, or the target of a link. Another file may hold a secret, so it is empty.
+    /// What a lock contains, or the target of a link.
     content: String,
 }
 
@@ -104,13 +104,17 @@ impl Tracker {
     fn note_removal(&mut self, path: &Path, status: &Metadata, lifetime: Lifetime) {
         let tmpdir = self.tmpdir.as_ref();
         let in_tmpdir = tmpdir.and_then(|dir| path.strip_prefix(dir).ok());
+        // An emptied file would be a state that no kill leaves, and could fail a correct program.
+        let Some(content) = storable_content(path, status) else {
+            return;
+        };
         let file = TempFile {
             path: path.to_owned(),
             in_tmpdir: in_tmpdir.map(Path::to_owned),
             mode: status.mode(),
             uid: status.uid(),
             gid: status.gid(),
-            content: content_of_lock(path, status).unwrap_or_default(),
+            content,
         };
         let earlier = self.removed.remove(path);
         let mut lifetimes = earlier.map_or_default(|history| history.lifetimes);
@@ -125,11 +129,15 @@ impl Tracker {
     }
 }
 
-fn content_of_lock(path: &Path, status: &Metadata) -> Option<String> {
+/// `None` for a file with bytes that is no lock: those may be secret, or may have changed since the kill.
+fn storable_content(path: &Path, status: &Metadata) -> Option<String> {
     if status.is_symlink() {
         return path.read_link().ok()?.into_os_string().into_string().ok();
     }
-    if !status.is_file() || status.len() > LOCK_LEN_MAX {
+    if !status.is_file() || status.len() == 0 {
+        return Some(String::new());
+    }
+    if status.len() > LOCK_LEN_MAX {
         return None;
     }
     let content = fs::read_to_string(path).ok()?;

@@ -54,6 +54,9 @@ fn scratch_files_and_locks_that_end_with_their_holder_pass() {
     let is_alive = "[ -e $lock ] && { [ ! -s $lock ] || kill -0 $(cat $lock); }";
     for begin in [
         "lock=$(mktemp -d); echo my-secret > $lock/a".to_owned(),
+        // No kill leaves this file empty.
+        "[ ! -e $lock ] || grep -q step $lock || exit 1; echo step > $lock.$$; mv $lock.$$ $lock"
+            .to_owned(),
         format!("exec 9> $lock; flock -n 9 || {RUNNING}"),
         format!("{is_alive} && {RUNNING}; echo $$ > $lock"),
     ] {
