@@ -333,7 +333,7 @@ impl Machine {
             }
             state.stats.operations += 1;
             DiskUse::count(op.kind);
-            if op.kind == OpKind::Read {
+            if matches!(op.kind, OpKind::Read | OpKind::List) {
                 state.note_read();
             }
             state.stats.syncs += u64::from(is_sync(op.kind));

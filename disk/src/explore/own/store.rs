@@ -78,7 +78,7 @@ pub struct Stop {
     pub is_suppressed: bool,
 }
 
-/// What the form of a [`Stop`] says about its origin.
+/// What the form of a `Stop` says about its origin.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StopKind {
     /// No injected fault excuses it, as with an [`Inconsistent`].
