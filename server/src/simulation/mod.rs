@@ -22,7 +22,6 @@ mod nemesis;
 mod operator;
 mod overload;
 mod probes;
-#[allow(missing_docs, reason = "only `__private` exports it")]
 mod relay;
 mod repair;
 mod replicas;

@@ -10,6 +10,7 @@ use madsim::time::{TimeHandle, sleep_until};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 use tokio::sync::mpsc::unbounded_channel;
 
+/// How a relay slows its connections.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Link {
     /// What it adds to a round trip.
@@ -18,6 +19,7 @@ pub struct Link {
     pub per_byte: Duration,
 }
 
+/// Passes each connection to the `public` address on to the `private` one.
 pub async fn run(public: String, private: String, link: Link) {
     let listener = TcpListener::bind(public).await.unwrap();
     loop {
