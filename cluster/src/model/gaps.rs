@@ -29,6 +29,7 @@ pub enum GapClass {
 #[serde(rename_all = "kebab-case")]
 pub enum GapKind {
     NoWorkload,
+    UncheckedFaults,
     NoDataOnDisk,
     SyncedOutside,
     UnfaultedData,
@@ -96,6 +97,8 @@ impl GapKind {
         match self {
             NoWorkload => (CLOSABLE, "the file has no `model`, and no assertion that can fail was evaluated under a workload",
                 "add a `model` and an [[adapter]], a test template, a [final] that checks the data, or an `always` assertion beside a client or in a node that keeps writing"),
+            UncheckedFaults => (CLOSABLE, "only assertions check the data, and no `always` was evaluated after a fault, or after a node's restart",
+                "keep evaluating one until the end, or add a [final] that checks the data"),
             NoDataOnDisk => (CLOSABLE, "the power cuts had no data to lose",
                 "store it in {data}, or leave `power-cut` out of `faults`"),
             SyncedOutside => (BLIND, "a node syncs files in {}, outside its volumes, where no I/O error or full disk strikes and a sync takes no time",

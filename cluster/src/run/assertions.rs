@@ -42,6 +42,7 @@ impl ProgramRun {
             Ok(Heard::Evaluated { name, is_always }) => {
                 if is_always {
                     let now_us = self.world.now_us;
+                    self.assertions.last_always_us = Some(now_us);
                     self.guest(id).own_work.note_always(now_us);
                 }
                 self.trace_program(id, LineKind::Log, "assert", || name);

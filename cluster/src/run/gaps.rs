@@ -2,10 +2,12 @@
 
 use std::path::PathBuf;
 
+use afterimage_disk::disk::{Kind, SimFs};
 use afterimage_history::__private::{DataModel, Isolation, Operations};
 use afterimage_sim::__private::Action;
 
 use super::ProgramRun;
+use super::guests::GuestState;
 use crate::model::{GapKind, GuestRole, RunGaps, excerpt};
 
 /// A shorter run may be a single failover.
@@ -13,6 +15,24 @@ const SPARSE_FROM_S: u64 = 30;
 /// A program may have a directory for each record.
 const DIRS_MAX: usize = 3;
 const PATH_CHARS_MAX: usize = 200;
+/// What a container writes there is no data of its users.
+const SCRATCH_DIRS: [&str; 7] = [
+    "/etc",
+    "/run",
+    "/tmp",
+    "/var/cache",
+    "/var/log",
+    "/var/run",
+    "/var/tmp",
+];
+
+/// Whether a machine that is no node has files in its data directory, or in its container.
+fn has_saved_files(guest: &GuestState) -> bool {
+    let mut entries = guest.unfaulted_disk.iter().flat_map(SimFs::entries);
+    let is_scratch = |dir: &PathBuf| SCRATCH_DIRS.iter().any(|scratch| dir.starts_with(scratch));
+    entries.any(|entry| matches!(entry.kind, Kind::File { len: 1.., .. }))
+        || !guest.machine.written_dirs().iter().all(is_scratch)
+}
 
 impl ProgramRun {
     /// Call this after the machines are stopped, which shows the assertions that they had not flushed.
@@ -88,7 +108,7 @@ impl ProgramRun {
                 }
             } else if guest.role.is_helper() || guest.role.is_client() && !command.is_adapter {
                 let has_volume = (command.image.iter()).any(|image| !image.data_dirs.is_empty());
-                let is_store = guest.asked_us.is_some() && !synced.is_empty();
+                let is_store = guest.is_server && (!synced.is_empty() || has_saved_files(guest));
                 gaps.open_if(
                     (has_volume || is_store) && !command.declines_faults && !steps.is_empty(),
                     GapKind::UnfaultedData.of(&self.cluster.host_of(guest.id).names[0]),
@@ -109,6 +129,20 @@ impl ProgramRun {
             || self.assertions.has_declared_unreachable && has_client
             || has_final_check;
         gaps.decide(!has_check, GapKind::NoWorkload);
+        // A template has rules of its own.
+        let has_only_always =
+            self.cluster.model.is_none() && self.composer.is_none() && !has_final_check;
+        if has_check
+            && has_only_always
+            && !self.assertions.has_declared_unreachable
+            && let Some(fault_us) = self.first_fault_to_check_us()
+        {
+            let is_checked = self
+                .assertions
+                .last_always_us
+                .is_some_and(|always_us| always_us >= fault_us);
+            gaps.decide(!is_checked, GapKind::UncheckedFaults);
+        }
         for name in &self.assertions.always {
             let is_evaluated = self.assertions.points[name];
             gaps.decide(!is_evaluated, GapKind::UnevaluatedAlways.of(name));
@@ -122,6 +156,20 @@ impl ProgramRun {
         let has_dropped_points = self.assertions.has_dropped_points;
         gaps.open_if(has_dropped_points, GapKind::UncountedAssertions);
         gaps.open_if(self.readiness.is_setup_late, GapKind::LateSetup);
+    }
+
+    /// A loss shows only after a restart, if the run has one. `None` for a plan without steps.
+    fn first_fault_to_check_us(&self) -> Option<u64> {
+        let restarts = self
+            .guests
+            .iter()
+            .filter_map(|guest| guest.first_restart_us);
+        let first_ms = self.world.plan.steps.iter().map(|step| step.at_ms).min()?;
+        Some(
+            restarts
+                .min()
+                .unwrap_or(self.readiness.ready_us + first_ms * 1000),
+        )
     }
 
     fn add_gaps_of_faults(&self, gaps: &mut RunGaps) {

@@ -48,6 +48,10 @@ pub(super) struct GuestState {
     /// When its program was started, if that is running.
     pub started_us: Option<u64>,
     pub starts: u64,
+    /// When it was first started again during or after the faults.
+    pub first_restart_us: Option<u64>,
+    /// The data directory of a machine that is no node.
+    pub unfaulted_disk: Option<SimFs>,
     pub last: NodeTimes,
     /// In any of its processes.
     pub has_sent_data: bool,
@@ -55,6 +59,8 @@ pub(super) struct GuestState {
     pub own_work: OwnWork,
     /// When another machine last tried to connect to it.
     pub asked_us: Option<u64>,
+    /// It had an open port at such a time.
+    pub is_server: bool,
     pub excuse: Excuse,
     /// The IDs of the `full` steps that excuse an exit of the present process.
     pub full_steps: BTreeSet<u32>,
@@ -80,11 +86,14 @@ impl GuestState {
             wake_us: None,
             started_us: None,
             starts: 0,
+            first_restart_us: None,
+            unfaulted_disk: None,
             last: NodeTimes::default(),
             has_sent_data: false,
             has_sent_packet: false,
             own_work: OwnWork::default(),
             asked_us: None,
+            is_server: false,
             excuse: Excuse::default(),
             full_steps: BTreeSet::new(),
             syncs: Syncs::default(),
@@ -123,11 +132,14 @@ impl ProgramRun {
         let disk = if is_node {
             guest.log.clear();
             self.note_restart();
+            if incarnation > 1 && self.stage != Stage::Starting {
+                self.guest(id).first_restart_us.get_or_insert(now_us);
+            }
             self.world.machine(id).state = ProcessState::Booting;
             self.record(Some(id), TraceEvent::Boot { incarnation });
             self.world.machine(id).disk.clone()
         } else {
-            SimFs::new(0)
+            self.guest(id).unfaulted_disk.insert(SimFs::new(0)).clone()
         };
         let guest = &mut self.guests[id.0 as usize - 1];
         let of_runbook = guest

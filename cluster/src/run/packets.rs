@@ -243,7 +243,9 @@ impl ProgramRun {
         }
         if !is_cut {
             if segment.packet.kind() == PacketKind::Connect {
-                self.guest(to).asked_us = Some(now_us);
+                let guest = self.guest(to);
+                guest.asked_us = Some(now_us);
+                guest.is_server |= guest.machine.has_open_port();
             }
             self.guest(to).syncs.has_received |= segment.packet.kind() == PacketKind::Data;
             self.begin_work(to, kind);

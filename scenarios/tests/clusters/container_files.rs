@@ -307,6 +307,8 @@ fn a_service_with_data_takes_faults_unless_the_file_says_otherwise() {
         ("[[client]]", "true", "data = '/v'", 3),
         ("[[client]]", "true", "data = '/v'\ntakes_faults = false", 0),
         ("[[helper]]", storing, "", 3),
+        ("[[helper]]", "sh -c 'echo x >>/unsynced'", "", 3),
+        ("[[helper]]", "sh -c 'echo x >>/tmp/log'", "", 0),
         ("[[helper]]", storing, "takes_faults = false", 0),
     ] {
         let store = node("base", &format!("exec nc -ll -p 80 -e {server} "));

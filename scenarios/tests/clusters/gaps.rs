@@ -219,3 +219,38 @@ fn a_worker_that_crashes_before_the_first_success_is_a_blind_gap() {
     let corrupt = with_worker("./toy proxy 1 & sleep 0.01; ./toy proxy 1; kill $!");
     shell.replays(&corrupt, "", 1, &["memory is corrupt"]);
 }
+
+#[test]
+fn an_assertion_checks_the_data_only_after_a_restart() {
+    let shell = require!(with_base_image());
+    let with_client = |script: &str| {
+        let client = node("base", script).replace("[[node]]", "[[client]]");
+        file(&(node("base", "true") + &client))
+    };
+    let late_kill = "s1 @500 kill n1 down=50";
+    let gap = "no `always` was evaluated after a fault";
+    shell.replays(
+        &with_client(&super::assertions::always(true)),
+        late_kill,
+        3,
+        &[gap],
+    );
+    shell.replays(&with_client(&own_workload()), late_kill, 0, &[]);
+}
+
+#[test]
+fn a_helper_of_the_host_keeps_data_in_its_directory() {
+    let shell = require!(with_base_image());
+    let user = node("base", &format!("nc store 80; {}", own_workload())) + "after = ['store']\n";
+    for (save, keys, status) in [
+        (":", "", 0),
+        ("echo x >/v/log", "", 3),
+        ("echo x >/v/log", "takes_faults = false", 0),
+    ] {
+        let command =
+            format!("command = ['sh', '-c', '{save}; exec busybox nc -ll -p 80 -e true']");
+        let store = format!("[[helper]]\nhostname = 'store'\ndata = '/v'\n{command}\n{keys}\n");
+        let text = shell.replays(&file(&(user.clone() + &store)), KILL, status, &[]);
+        assert_eq!(text.contains("store keeps data"), status == 3, "{text}");
+    }
+}
