@@ -7,6 +7,7 @@ use std::io;
 use std::path::Path;
 
 use afterimage_disk::__private::safe_line;
+use afterimage_recorder::__private::{Inputs, is_optional_cache};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -14,6 +15,9 @@ use crate::error::Error;
 
 /// The name of this program among the tested files.
 const OWN_NAME: &str = "(afterimage)";
+
+/// Begins the name of a file that a check has looked up. Another shard's checks may not have needed it.
+const LOOKED_UP: &str = "the check's ";
 
 /// The hashes of the files and images under test, by their names. The reports of 0.1 have none.
 #[derive(Default, Serialize, Deserialize)]
@@ -43,6 +47,24 @@ impl Build {
         Build(hashes)
     }
 
+    /// Adds the modules and scripts that the checks have read. Only those below the current directory count,
+    /// because machines differ in the files of their systems.
+    pub fn add_inputs(&mut self, inputs: &Inputs) -> Result<(), Error> {
+        let here = std::env::current_dir().map_err(Error::io("read", Path::new(".")))?;
+        for path in inputs.all().unwrap_or_default().into_keys() {
+            if let Ok(name) = path.strip_prefix(&here)
+                && path.is_file()
+                && !is_optional_cache(&path)
+                && !inputs.is_written(&path)
+            {
+                let hash = hash(&path).map_err(Error::io("read", &path))?;
+                self.0
+                    .insert(format!("{LOOKED_UP}{}", name.display()), hash);
+            }
+        }
+        Ok(())
+    }
+
     /// The report of the engine's workloads is a list, whose entries have one build.
     pub fn in_report(report: &Value) -> Result<Self, serde_json::Error> {
         let field = report.get(0).unwrap_or(report).get("build");
@@ -56,6 +78,7 @@ impl Build {
             .iter()
             .filter(|(name, hash)| match other.0.get(*name) {
                 Some(other) => other != *hash,
+                None if name.starts_with(LOOKED_UP) => false,
                 // Another machine may have the file at another path.
                 None => !other.0.values().any(|other| other == *hash),
             });

@@ -80,7 +80,7 @@ impl Reporter<'_> {
     ) -> Result<Status, Error> {
         let (recording, args) = (self.recording, self.args);
         let files = args.shard.map(|_| self.options.files()).transpose()?;
-        let build = files.map(Build::of_files);
+        let mut build = files.map(Build::of_files);
         let earlier = self.earlier.map(|file| file.search_of(recording));
         let runner = runner.resume(earlier.transpose()?.unwrap_or_default());
         let inputs = Arc::new(Inputs::default());
@@ -100,6 +100,9 @@ impl Reporter<'_> {
             }
             Err(trouble) => return Err(Error::Other(trouble.to_string())),
         };
+        if let Some(build) = &mut build {
+            build.add_inputs(&inputs)?;
+        }
         result.report.shard = args.shard; // `merge` takes even `--shard 0/1`
         result.report.notes.extend(self.options.note());
         result.report.interrupted = interrupt::requested();

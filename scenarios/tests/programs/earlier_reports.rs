@@ -93,4 +93,15 @@ fn the_shard_of_an_earlier_check_does_not_complete_a_search() {
     assert!(text.contains("./check"), "{text}");
     run_shard(0);
     shell.run_expecting(merge, 0);
+
+    // The command line does not name this file.
+    shell.run_expecting("mv check library", 0);
+    shell.script("check", "#!/bin/sh\n. ./library\n");
+    run_shard(0);
+    run_shard(1);
+    shell.run_expecting(merge, 0);
+    shell.run_expecting("sh -c 'echo \"# stricter\" >> library'", 0);
+    run_shard(1);
+    let text = String::from_utf8(shell.run_expecting(merge, 3).stdout).unwrap();
+    assert!(text.contains("the check's library"), "{text}");
 }
