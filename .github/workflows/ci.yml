@@ -23,6 +23,8 @@ jobs:
       matrix:
         os: [macos-latest, windows-latest]
     runs-on: ${{ matrix.os }}
+    env:
+      AFTERIMAGE_NO_SANDBOX: 1
     steps:
       - uses: actions/checkout@v4
       - run: cargo test --package afterimage-fs --package afterimage-disk --package afterimage-disk-tests

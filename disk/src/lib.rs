@@ -80,6 +80,7 @@ pub mod __private {
     pub use crate::explain::replacement::abandoned_rewrite;
     pub use crate::explain::text::groups;
     pub use crate::explain::timeline::pending_before;
+    pub use crate::explore::own::allows_real_io;
     pub use crate::explore::own::launcher::{
         Access, Caller, Deed, EncodedAck, Launch, Launched, Launcher, Report, SwitchPoint,
         ThreadReport, Timers, Tracing,
@@ -92,9 +93,15 @@ pub mod __private {
     pub use crate::interposer::{
         INTERPOSER, Interposer, begin_run, report_escape, take_escape, write_back_maps,
     };
+    #[cfg(all(
+        target_os = "linux",
+        any(target_arch = "x86_64", target_arch = "aarch64")
+    ))]
+    pub use crate::real_io::calls::{ForkGuard, guard_forks};
     pub use crate::real_io::{RealIoGuard, without_real_changes};
     pub use crate::recording::backed::verify_bytes;
     pub use crate::recording::details::remove_prints;
+    pub use crate::recording::logs::{appends, torn_logs};
     pub use crate::recording::names::LOCKED;
     pub use crate::recording::origin::Origin;
     pub use crate::recording::stacks::{Stacks, on_behalf_of};

@@ -14,6 +14,7 @@ mod bounds;
 pub(crate) mod details;
 mod disks;
 mod file;
+pub(crate) mod logs;
 mod modes;
 pub(crate) mod names;
 pub(crate) mod origin;

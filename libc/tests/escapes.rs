@@ -190,3 +190,28 @@ fn a_write_that_passes_no_hook_is_refused_unless_it_is_allowed() {
     explore(&log).assert();
     assert!(fs::read(&log).unwrap().starts_with(b"x"));
 }
+
+#[test]
+#[cfg(target_arch = "x86_64")]
+fn a_scheduled_closure_changes_no_real_file_past_the_mount() {
+    let mount = mount("/sim");
+    let real = tempfile::NamedTempFile::new().unwrap();
+    let explore = |explore: Explore| {
+        let write = |_, _: &afterimage_disk::explore::Acks<u8>| {
+            // No function of the mount sees this call.
+            let _ = rustix::io::pwrite(real.as_file(), b"x", 0);
+            Ok(fs::write("/sim/a", "x")?)
+        };
+        let explore = mount.schedule_threads(explore.depth(1)).schedules(1);
+        explore
+            .run(write, |_, _| Ok(drop(fs::read("/sim/a"))))
+            .explored
+            .failure
+    };
+    let refused = explore(Explore::new()).unwrap().what;
+    assert!(
+        refused.contains("tries to change the real file"),
+        "{refused}"
+    );
+    assert!(explore(Explore::new().allow_real_io(true)).is_none());
+}

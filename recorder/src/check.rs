@@ -6,6 +6,7 @@
 //! `verdicts` and `state_dir` avoid redundant work.
 
 mod budget;
+mod changed;
 mod checker;
 mod compare;
 mod executor;

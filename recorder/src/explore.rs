@@ -10,15 +10,17 @@ use afterimage_disk::shard::Shard;
 
 use crate::capture::notes::Note;
 use crate::check::{
-    Budget, Check, Checker, Checking, Comparison, Expected, Explore, Trouble, trouble_in,
+    Budget, Check, Checker, Checking, Comparison, Expected, Explore, LaterSaves, Trouble,
+    trouble_in,
 };
-use crate::later_saves::LaterSaveTest;
+use crate::later_saves::{LaterSaveTest, restart_beside_leftovers};
 use crate::limits::{self, MemoryWatch};
 use crate::omission::Omission;
 use crate::recording::Recording;
 use crate::recovery::crash_recoveries;
 use crate::report::{Found, TestReport, TestResult};
 use crate::resume::Resume;
+use crate::temp_files::unknown_files;
 
 /// At most this many *sound* states (which passed the check) are kept for a second crash.
 const SOUND_MAX: usize = 10_000;
@@ -74,8 +76,12 @@ pub fn search_from<'a>(
     budget.share_with_fix();
     budget.memory = Some(MemoryWatch::new(checking.limits));
     let expected = Expected::of(checking, recording).map_err(Trouble::Play)?;
-    let checker = Checker::new(explore, checking, expected, recording, &budget)?;
     let end = finished(recording, profile).map_err(Trouble::Play)?;
+    let restarts = match comparison {
+        Some(Comparison::Observe { .. }) => Default::default(),
+        _ => restart_beside_leftovers(recording, &end, explore, checking, &budget)?,
+    };
+    let checker = Checker::new(explore, checking, expected, recording, &budget)?;
     let begun = checker.begin(&end);
     let blind_check = begun.and_then(|()| checker.oracle.probe(recording));
     checker.verify()?;
@@ -87,7 +93,7 @@ pub fn search_from<'a>(
     if checker.oracle.is_vacuous() {
         (options.safe_events, options.then_posix) = (recording.events.len(), false);
     }
-    let later_saves = LaterSaveTest::new(&checker, recording, explore, checking);
+    let later_saves = LaterSaveTest::new(&checker, recording, explore, checking)?;
     let mut outcome = resume_search(recording, options, &later_saves, &earlier.checkpoint);
     let wall = budget.elapsed();
     checker.verify()?;
@@ -109,8 +115,10 @@ pub fn search_from<'a>(
     let blind_check = blind_check.filter(|_| !caveats.left_out.iter().any(opens_nothing));
     let omissions = (caveats.left_out.into_iter().chain(blind_check))
         .chain(hidden_states(recording, !old_or_new))
+        .chain(unrecorded(recording, checking))
         .chain(left_out)
         .chain(later_saves.left_out)
+        .chain(restarts.omissions)
         .chain(limits::left_out(recording, &end, budget.memory.as_ref()));
     if checker.oracle.is_vacuous() {
         (coverage.power_cut_states, coverage.acknowledgements_tested) = (0, 0);
@@ -120,12 +128,14 @@ pub fn search_from<'a>(
         second,
         wall: budget.spent(),
         as_before: outcome.suppressed,
-        set_aside: outcome.suppressed_by_checker + later_saves.known + checker.set_aside()
+        set_aside: outcome.suppressed_by_checker
+            + later_saves.known
+            + restarts.known
+            + checker.set_aside()
             - set_aside_at_first,
     };
-    let matched = checker.matched();
-    let is_unmatched =
-        |text: &&String| !matched.contains(*text) && !later_saves.matched.contains(*text);
+    let matched = [checker.matched(), later_saves.matched, restarts.matched];
+    let is_unmatched = |text: &&String| !matched.iter().any(|texts| texts.contains(*text));
     let unmatched = explore.known.iter().filter(is_unmatched);
     let mut report = TestReport {
         unmatched_known: unmatched.cloned().collect(),
@@ -159,6 +169,17 @@ pub fn search_from<'a>(
         found,
         report,
     })
+}
+
+/// What a limit has kept out of the recording.
+fn unrecorded(recording: &Recording, checking: &Checking) -> impl Iterator<Item = Omission> {
+    let has_survivors = Note::all_of(recording).any(|note| note == Note::Survivors);
+    let runs_again = matches!(checking.later_saves, LaterSaves::Of(_));
+    let temp_files = unknown_files(recording).filter(|_| runs_again);
+    has_survivors
+        .then_some(Omission::Survivors)
+        .into_iter()
+        .chain(temp_files)
 }
 
 /// What the recorder could not see. `lines_count`: the check takes printed lines for acknowledgements.

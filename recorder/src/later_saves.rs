@@ -2,14 +2,15 @@
 //! record, a temporary file or a lock, which spoils only the next save.
 //!
 //! The program is run again on a `sample` of crash states, which differ in their `leftovers`; kills
-//! at acknowledgements and interrupted `appends` come first. `rerun` records each run and crashes it
-//! again, `judge` decides what it has shown, and `describe` makes the finding.
+//! at acknowledgements and interrupted appends come first. `rerun` records each run and crashes it
+//! again, `judge` decides what it has shown, and `describe` makes the finding. All that needs an
+//! observer. Other tests have only the `restarts`, and a written check must save to each log itself.
 
-mod appends;
 mod describe;
 mod judge;
 mod leftovers;
 mod rerun;
+mod restarts;
 mod sample;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -18,23 +19,27 @@ use std::ops::ControlFlow;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use afterimage_disk::disk::SimFs;
+use afterimage_disk::__private::{appends, torn_logs};
+use afterimage_disk::disk::{Profile, SimFs};
 use afterimage_disk::explain::{CheckError, CheckRequest, Progress, StateChecker, Verdict};
-use afterimage_disk::recording::Outline;
+use afterimage_disk::recording::{Outline, role};
 
 use crate::check::{Check, Checker, Checking, Comparison, Explore, LaterSaves, LockAge, Trouble};
+use crate::faults::moment;
 use crate::omission::Omission;
 use crate::originals::named;
 use crate::recording::Recording;
 use crate::report::LaterSaveReport;
+use crate::tmpdir;
 use judge::{Judge, Outcome, Runs};
 use rerun::{Rerunner, SavingLines, view};
+pub(crate) use restarts::restart_beside_leftovers;
 use sample::{LastEvent, Sampled, Sampler, Tear};
 
 const MANUAL: &str = "docs/io-errors.md#after-a-crash";
 
 /// Later saves that are not tested, as the user's options say. Unlike an [`Omission`], such a fact
-/// leaves the search complete. A text is that of [`torn_logs`].
+/// leaves the search complete. A text is that of [`about_logs`].
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 enum Untested {
     #[error("saving after a crash, unless the check saves too ({MANUAL})")]
@@ -120,29 +125,37 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
         recording: &'a Recording,
         explore: &'a Explore,
         checking: &'a Checking,
-    ) -> Self {
+    ) -> Result<Self, Trouble> {
         let (program, untested) = match (&checking.comparison, &checking.later_saves) {
             // The report of a mere restart says that no data is tested at all.
             (None, _) if matches!(explore.check, Check::Restart(_)) => (None, None),
             (None, LaterSaves::Of(_)) => (None, Some(Untested::WrittenCheck)),
             (Some(Comparison::OldOrNew), _) => (None, Some(Untested::OldOrNew)),
-            (_, LaterSaves::Off) => (None, Some(Untested::TurnedOff(torn_logs(recording)))),
+            (_, LaterSaves::Off | LaterSaves::Untrusted) => {
+                (None, Some(Untested::TurnedOff(about_logs(recording))))
+            }
             (_, LaterSaves::Of(program)) => {
                 let mut events = recording.events.iter();
                 let has_stores = events.any(|event| event.op.page().is_some());
                 (Some(&program[..]), has_stores.then_some(Untested::Stores))
             }
         };
-        LaterSaveTest {
+        let mut left_out = BTreeSet::new();
+        if untested == Some(Untested::WrittenCheck) && !explore.integrity {
+            let logs = logs_that_are_only_read(checker, recording, explore.options.profile)?;
+            left_out.extend((!logs.is_empty()).then_some(Omission::CheckNeverSaves(logs)));
+        }
+        Ok(LaterSaveTest {
             checker,
             recording,
             explore,
             program,
             progress: Mutex::new(Tested {
                 untested: untested.into_iter().collect(),
+                left_out,
                 ..Tested::default()
             }),
-        }
+        })
     }
 
     /// Tests what is left, in the time that the search of crash states has left.
@@ -159,10 +172,6 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
         if tested.lacks_comparison() && tested.left_out.is_empty() {
             tested.left_out.insert(Omission::NoLaterSave);
         }
-        if tested.untested.contains(&Untested::WrittenCheck) {
-            let logs = self.logs_that_are_only_read()?;
-            (tested.left_out).extend((!logs.is_empty()).then_some(Omission::CheckNeverSaves(logs)));
-        }
         // One example of each reason is enough.
         let mut left_out = Vec::from_iter(tested.left_out);
         left_out.dedup_by_key(|omission| std::mem::discriminant(omission));
@@ -174,17 +183,6 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
             known: tested.known,
             matched: tested.matched,
         })
-    }
-
-    /// The logs with a torn end that a written check has read, if it has never changed a file.
-    fn logs_that_are_only_read(&self) -> Result<Vec<String>, Trouble> {
-        let executor = self.checker.oracle.executor();
-        let Some(read) = executor.and_then(|executor| executor.files.only_read()) else {
-            return Ok(Vec::new());
-        };
-        let logs = appends::torn_logs(self.recording, self.explore.options.profile);
-        let logs = logs.map_err(Trouble::Play)?.into_iter();
-        Ok(logs.filter(|path| read.contains(path)).collect())
     }
 
     /// Begins no new crash once the search has spent `until`. Returns whether none is left.
@@ -263,7 +261,7 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
         let sampler = Sampler {
             recording: self.recording,
             outline: &outline,
-            appends: &appends::appends(self.recording, &outline),
+            appends: &appends_to_data(self.recording, &outline),
             profile: options.profile,
             reference: &|acknowledged| reference(self.checker, acknowledged),
         };
@@ -298,7 +296,7 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
             Outcome::Saved | Outcome::SavedAgain | Outcome::Idle if state.temp_files.is_some() => {}
             // A program that fails on these files anyway has no restart that a lock could stop.
             Outcome::CannotRun(Omission::LaterRunFails(_)) if state.temp_files.is_some() => (),
-            Outcome::Unlike if let Some(kill) = &state.temp_files => {
+            Outcome::Unlike | Outcome::Differs if let Some(kill) = &state.temp_files => {
                 let names = named(kill.names.iter());
                 tested.left_out.insert(Omission::TempFilesUnlike(names));
             }
@@ -312,12 +310,13 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
                     .with_old_data
                     .extend(is_essential.then_some(crash_kind));
             }
-            Outcome::Unlike if is_essential => {
+            Outcome::Unlike | Outcome::Differs if is_essential => {
                 tested.left_out.insert(match state.last_event {
                     LastEvent::Acknowledgement => Omission::RestartAfterKillUnlike,
                     _ => Omission::LaterSavesUnlike,
                 });
             }
+            Outcome::Differs => drop(tested.left_out.insert(Omission::LaterSavesDiffer)),
             Outcome::Unlike => {
                 tested.has_inconclusive_run = true;
                 tested.untested.insert(Untested::Unlike);
@@ -350,16 +349,52 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
     }
 }
 
+/// The logs with a torn end that a written check reads, and to which it saves nothing. The check gets
+/// each log whole, so that a repair does not count as a save. A new segment does count.
+fn logs_that_are_only_read(
+    checker: &Checker<'_>,
+    recording: &Recording,
+    profile: Profile,
+) -> Result<Vec<String>, Trouble> {
+    let executor = checker.oracle.executor();
+    let executor = executor.expect("a written check is run");
+    let logs = torn_logs(recording, profile).map_err(Trouble::Play)?;
+    let mut only_read = Vec::new();
+    for log in logs.iter().filter(|log| !tmpdir::contains(&log.path)) {
+        if !checker.budget.has_time() {
+            break;
+        }
+        let whole = moment(recording, profile, log.whole_at).map_err(Trouble::Play)?;
+        let uses = executor.uses(&whole.disk, whole.acknowledged)?;
+        let is_saved = uses
+            .changed
+            .iter()
+            .any(|path| role(path) == role(&log.path));
+        // A check that fails there may end before its save. The search reports that failure.
+        if uses.has_passed && uses.read.contains(&log.path) && !is_saved {
+            only_read.push(log.path.clone());
+        }
+    }
+    Ok(only_read)
+}
+
 /// The files without a crash after so many acknowledgements, or at the exit if there are fewer.
 fn reference<'a>(checker: &'a Checker<'_>, acknowledged: usize) -> &'a SimFs {
     let files = checker.oracle.reference_state(acknowledged);
     files.expect("only an observer's program is run again")
 }
 
+/// The events that append to a log which a crash state shows.
+fn appends_to_data(recording: &Recording, outline: &Outline) -> BTreeSet<usize> {
+    let mut events = appends(recording, outline);
+    events.retain(|event| !tmpdir::contains(&outline.steps[*event].path));
+    events
+}
+
 /// A clause about the files that the program appends to. It is empty if there are none.
-fn torn_logs(recording: &Recording) -> String {
+fn about_logs(recording: &Recording) -> String {
     let outline = Outline::of(recording);
-    let appends = appends::appends(recording, &outline).into_iter();
+    let appends = appends_to_data(recording, &outline).into_iter();
     let paths = BTreeSet::from_iter(appends.map(|event| &outline.steps[event].path));
     if paths.is_empty() {
         return String::new();

@@ -14,7 +14,6 @@ mod check;
 mod error;
 mod explore;
 mod faults;
-mod handover;
 mod home;
 mod inputs;
 #[doc(hidden)]
@@ -47,7 +46,7 @@ mod tracee;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use afterimage_disk::recording;
-use afterimage_syscalls::seccomp;
+use afterimage_syscalls::{handover, seccomp};
 
 pub use capture::tree::TreeError;
 #[doc(hidden)]

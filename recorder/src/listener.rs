@@ -88,7 +88,11 @@ impl Listener {
         }
         let is_wanted = outside.sandbox.is_some() || variable(command, NO_SECCOMP).is_none();
         if is_wanted && seccomp::can_listen().is_ok() {
-            let filter = filter(other.clone(), SECCOMP_RET_USER_NOTIF);
+            let filter = if outside.accepts_risks() {
+                filter(other.clone(), SECCOMP_RET_USER_NOTIF)
+            } else {
+                seccomp::guarding_filter(other.clone())
+            };
             let socket = socket.try_clone()?;
             let install = move || {
                 let process = rustix::process::getpid().as_raw_pid() as u64;
@@ -101,7 +105,7 @@ impl Listener {
             // SAFETY: `install` only makes system calls, with buffers on its stack.
             unsafe { std::os::unix::process::CommandExt::pre_exec(command, install) };
         } else {
-            if !outside.recorded_run.as_ref().is_some_and(|it| it.is_off) {
+            if !outside.accepts_risks() {
                 outside.originals.require_none()?;
             }
             outside.set_blind();
@@ -110,8 +114,7 @@ impl Listener {
         let answer = move |held: &seccomp_notif| {
             see(held);
             let caller = Caller::new(held.pid);
-            let result =
-                Call::held(held).and_then(|call| outside.answer(&caller, call, &read_link));
+            let result = outside.answer(&caller, Call::held(held), &read_link);
             if result.is_none() && BLINDING.contains(&(held.data.arch, held.data.nr as u32)) {
                 outside.set_blind();
             }
@@ -130,7 +133,7 @@ impl Listener {
 
     /// The filter for the supervisor of a job, whose checks inherit it.
     pub fn filter_for_job(sandbox: &Sandbox) -> Vec<sock_filter> {
-        filter(holds_of_job(sandbox), SECCOMP_RET_USER_NOTIF)
+        seccomp::guarding_filter(holds_of_job(sandbox))
     }
 
     /// Serves that filter. `supervisor` has installed it, and has not started a check yet.
@@ -143,7 +146,7 @@ impl Listener {
         let restarter = start_restarter(supervisor, holds_of_job(&sandbox));
         seccomp::wake_in_turn(&listener);
         let answer =
-            move |held: &seccomp_notif| sandbox.answer(&Caller::new(held.pid), Call::held(held)?);
+            move |held: &seccomp_notif| sandbox.answer(&Caller::new(held.pid), Call::held(held));
         Listener::spawn(socket, move || listen(&ours, &listener, restarter, &answer))
     }
 

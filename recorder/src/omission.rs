@@ -5,6 +5,7 @@
 use afterimage_disk::explain::GapClass;
 use afterimage_disk::numbers::{bytes_in_words, grouped, plural};
 
+use crate::capture::notes::Note;
 use crate::originals::named;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
@@ -29,6 +30,11 @@ pub(crate) enum Omission {
         bytes_in_words(*.0)
     )]
     Unsynced(u64),
+    #[error(
+        "the rest of the program's background work: {}. Have the command stop them, or wait for them",
+        Note::Survivors
+    )]
+    Survivors,
     #[error("the rest of the search: {0}")]
     Memory(String),
 
@@ -52,19 +58,33 @@ pub(crate) enum Omission {
          standard error. To test only consistency, pass --integrity"
     )]
     IgnoresLaterAcknowledgements,
+    #[error(
+        "whether any data survives: the program prints no line, and the check passes even if the files that \
+         it has saved are garbled or empty. Make the check verify them, or pass --integrity"
+    )]
+    AcceptsAnything,
 
     #[error(
-        "saving after a crash tears the end of {}: the check never writes, so it can't show that the \
+        "saving after a crash tears the end of {}: the check never writes there, so it can't show that the \
          next record survives. Have it save a record in DIR, reopen the files and read that record, or \
          use --observe. If nothing is ever saved after a crash, pass --no-later-saves",
         named(.0.iter())
     )]
     CheckNeverSaves(Vec<String>),
     #[error(
-        "recovery after a kill: it fails if it finds {names}, which a kill leaves ({message}). Hold a \
-         lock with flock, or take over a stale one. For a finding, keep it in the tested directory"
+        "saving after a kill that leaves {names}: the program works only without that ({message}). Hold a \
+         lock with flock, or remove a stale file at the start. If it refuses by design, pass its message to --known"
     )]
-    FailsBesideTempFiles { names: String, message: String },
+    FailsBesideLeftovers { names: String, message: String },
+    #[error(
+        "saving after a kill that leaves {names}: the program can't be run again ({why}). Make the \
+         workload continue where it stopped, or pass --no-later-saves"
+    )]
+    LockUntried { names: String, why: String },
+    #[error(
+        "a kill can leave {names}, beside which the program stops with an error ({message}). Remove it at the start"
+    )]
+    RefusesDraft { names: String, message: String },
 
     // `--observe` and `--old-or-new`.
     #[error(
@@ -78,6 +98,11 @@ pub(crate) enum Omission {
         plural(*.all, "printed line")
     )]
     IdleLines { idle: u64, all: u64 },
+    #[error(
+        "durability: the line {0} reads like an acknowledgement and follows a change of files, but --observe \
+         shows nothing new there. Make it print that data. If the line stands for none, print it to standard error"
+    )]
+    UnshownSave(String),
     #[error(
         "whether any data survives: --observe prints the same for the program's files and for an \
          empty directory, as the reader of a cache does. So only damaged files are found. Make it \
@@ -157,6 +182,11 @@ pub(crate) enum Omission {
     RecoveryAsynchronous,
 
     // Saves after a crash.
+    #[error(
+        "saving after a kill that leaves {0}: the recording does not keep the contents of a temporary \
+         file that is private or large"
+    )]
+    UnknownTempFiles(String),
     #[error("saving after some crashes: the search was stopped")]
     LaterSavesStopped,
     #[error(
@@ -164,6 +194,11 @@ pub(crate) enum Omission {
          so --observe can't tell what is right; write a --check that saves too"
     )]
     LaterSavesUnlike,
+    #[error(
+        "saving after some crashes: the next run saves other data than it does on the same data without \
+         the crash, so --observe can't tell what is right; write a --check that saves too"
+    )]
+    LaterSavesDiffer,
     #[error(
         "saving after a kill: the next run is unlike that after a clean exit, so --observe can't \
          tell what is right; print the records themselves, or write a --check that saves too"
@@ -297,20 +332,20 @@ impl Omission {
         match self {
             // These hide only the loss of acknowledged data, which `--integrity` permits.
             LateOutput | NoCheck | IgnoresAcknowledgements | ShowsNoChange | ShowsNoLoss
-            | NoLaterSave | CheckNeverSaves(_)
+            | UnshownSave(_) | AcceptsAnything | NoLaterSave | CheckNeverSaves(_)
             | PrintsEarly | SavesAfterLastLine | SavesAfterLine | IgnoresLines
             | IgnoresLaterAcknowledgements => {
                 tests_durability.then_some(GapClass::Blind)
             }
             HiddenStates { .. } | SavesElsewhere { .. } | OpensNothing { .. } | NoReference | NoOldFiles | NoOldFileChanged
             | IgnoresNewFiles(_) | Files(..) | RecoveriesInProcess | RecoveryUnseen | RecoveryFailed
-            | RecoveryAsynchronous | LaterSavesUnlike | RestartAfterKillUnlike | LaterSavesRepeat
-            | LaterRunFails(_) | LaterRunRefuses(_) | TempFilesUnlike(_) | FailsBesideTempFiles { .. }
+            | RecoveryAsynchronous | LaterSavesUnlike | LaterSavesDiffer | RestartAfterKillUnlike | LaterSavesRepeat
+            | LaterRunFails(_) | LaterRunRefuses(_) | TempFilesUnlike(_) | FailsBesideLeftovers { .. } | LockUntried { .. }
             | LaterSavesChangeOutside(_) | LaterSavesUnrecorded(_) | NoFaultTarget(_) | FaultsInSetup
             | NotRepeatable(_) | FailsWithoutFault | RestartRejected | RestartFails | RestartHangs
             | SkippedLine | RestartUnlike | RefusedAfterFault(_) | UnseenStores | UnknownClasses => Some(GapClass::Blind),
             // A limit of time, memory or findings.
-            Unsynced(_) | Memory(_) | RecoveriesTooLarge(_) | RecoveriesFromKills | RecoveriesStopped
+            Unsynced(_) | Survivors | UnknownTempFiles(_) | Memory(_) | RecoveriesTooLarge(_) | RecoveriesFromKills | RecoveriesStopped
             | LaterSavesStopped | FaultsStopped { .. } | AllFaults(_) | HandlingStopped(_)
             | UnsyncedAfterFault
             // The program's threads decide which calls it makes in a run.
@@ -319,7 +354,7 @@ impl Omission {
             | UnknownCoverage => Some(GapClass::Sampled),
             InRecovery(class, _) | AfterFault(class, _) => Some(*class),
             // A sync that is not seen adds crash states, and removes none.
-            IdleLines { .. } | RecoverySyncs => None,
+            IdleLines { .. } | RecoverySyncs | RefusesDraft { .. } => None,
         }
     }
 }

@@ -53,6 +53,7 @@ struct Seen {
     is_blind: bool,
     /// The path of a change could not be read.
     has_hidden_change: bool,
+    has_foreign_call: bool,
     temp_files: Option<Tracker>,
 }
 
@@ -77,6 +78,15 @@ impl Outside {
     /// Whether any change may have to be refused.
     pub fn may_refuse(&self) -> bool {
         self.sandbox.is_some() || !self.originals.is_empty()
+    }
+
+    /// Whether the user has turned the sandbox off.
+    pub fn accepts_risks(&self) -> bool {
+        self.sandbox.is_none()
+            && self
+                .recorded_run
+                .as_ref()
+                .is_none_or(|options| options.is_off)
     }
 
     /// The rest of a path that is inside.
@@ -133,6 +143,12 @@ impl Outside {
                 return answer;
             }
         }
+        if call.is_foreign() {
+            let mut seen = lock(&self.seen);
+            seen.is_blind = true;
+            seen.has_foreign_call |= !self.accepts_risks();
+            return None;
+        }
         let Ok(mut changes) = changes(caller, call, read_link) else {
             let mut seen = lock(&self.seen);
             seen.is_blind = true;
@@ -160,7 +176,13 @@ impl Outside {
             }
             seen.touched.entry(path.clone()).or_insert(before);
             if let Some(tracker) = &mut seen.temp_files {
-                tracker.note(path, *change, status.as_ref());
+                // A link brings a whole file, as a rename does.
+                let change = if number == libc::SYS_linkat {
+                    Change::Replace
+                } else {
+                    *change
+                };
+                tracker.note(path, change, status.as_ref());
             }
             seen.replaced
                 .extend((*change == Change::Replace).then(|| path.clone()));
@@ -265,7 +287,8 @@ impl Outside {
             .iter()
             .map(|it| format!("{LOCKED}{}", it.display()));
         let hidden = seen.has_hidden_change.then(|| Note::Hidden.to_string());
-        [refusal, changed, no_data, crossed, on_home, hidden]
+        let foreign = seen.has_foreign_call.then(|| Note::Foreign.to_string());
+        [refusal, changed, no_data, crossed, on_home, hidden, foreign]
             .into_iter()
             .flatten()
             .chain(locked)

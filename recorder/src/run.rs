@@ -62,6 +62,8 @@ pub fn record(program: &Program, stop: &AtomicBool) -> Result<Recording, RecordE
 
 /// Like [`record`]. If the program has limits and writes much, the bytes stay in a scratch file.
 pub fn record_backed(program: &Program, stop: &AtomicBool) -> Result<BackedRecording, RecordError> {
+    // What the recorded run leaves is the test's own.
+    afterimage_syscalls::contacts::note_foreign_objects();
     let input = InputMark::new();
     let (first, needs_tmpdir) = record_once(Recorder::new(program)?, program, stop)?;
     // Only such a program gets another `$TMPDIR`. Others may share files there, and their scratch

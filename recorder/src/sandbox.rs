@@ -6,15 +6,12 @@
 //! or the tracer shows each change to [`Sandbox::answer`] first, which applies the same rules and
 //! keeps the path of a refused one. A run with a [`Refusal`] has no verdict.
 //!
-//! The same look at each call keeps a run from other programs: see `network` and `signals`.
+//! The same look at each call keeps a run from other programs: see [`Contacts`].
 
 #![allow(clippy::disallowed_methods)] // Real programs, real files.
 
 mod landlock;
-mod network;
-mod processes;
 mod shared_temp;
-mod signals;
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -26,6 +23,8 @@ use std::sync::{Arc, Mutex};
 use std::{fmt, io};
 
 use afterimage_syscalls::Watcher;
+pub use afterimage_syscalls::contacts::SUPERVISOR_NAME;
+use afterimage_syscalls::contacts::{self, Contacts, Denial};
 use rustix::fs::{Access, access};
 
 use crate::home::{RealHome, UserPlaces};
@@ -33,28 +32,12 @@ use crate::inputs::{Inputs, is_mere_lookup};
 use crate::originals::named;
 use crate::scratch::access::{Right, admit_all, follow_switch};
 use crate::scratch::{ScratchDir, mode_for_copies, remove_entry};
-use crate::tracee::changes::{Change, changes, read_real_link};
+use crate::tracee::changes::{Change, DEVICES, changes, keeps_nothing, read_real_link};
 use crate::tracee::{Call, Caller};
 use crate::{lock, seccomp};
 use landlock::Grant;
 pub use landlock::{Rules, Ruleset};
-use network::{Denial, Network};
-use processes::Processes;
-pub use processes::SUPERVISOR_NAME;
 use shared_temp::SharedTemp;
-
-/// The devices that keep nothing of what is written to them, and terminals.
-const DEVICES: [&str; 8] = [
-    "/dev/null",
-    "/dev/zero",
-    "/dev/full",
-    "/dev/random",
-    "/dev/urandom",
-    "/dev/tty",
-    "/dev/ptmx",
-    TERMINALS,
-];
-const TERMINALS: &str = "/dev/pts";
 
 /// How the names of the caches begin that Python, pytest and the JVM try to write in every run. They
 /// work the same without them, so a refused change there does not count.
@@ -109,10 +92,17 @@ pub struct Refusal {
     is_in_home: bool,
     addresses: BTreeSet<String>,
     has_hidden_change: bool,
+    has_foreign_call: bool,
 }
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.has_foreign_call {
+            return f.write_str(
+                "started a 32-bit program, which the sandbox can't keep from real files and servers. Use a \
+                 64-bit build, or accept the risk with --no-sandbox",
+            );
+        }
         // Its connections are refused for the same reason.
         if self.has_hidden_change {
             return f.write_str(
@@ -182,10 +172,11 @@ pub struct Sandbox {
     mount: Mutex<Option<OwnMount>>,
     refused: Mutex<BTreeSet<PathBuf>>,
     has_hidden_change: AtomicBool,
+    has_foreign_call: AtomicBool,
     pub closures: Watcher,
     allows_network: bool,
     refused_addresses: Mutex<BTreeSet<String>>,
-    processes: Processes,
+    contacts: Contacts,
 }
 
 /// What becomes of a change.
@@ -241,6 +232,7 @@ impl SandboxOptions {
                 .try_for_each(|dir| admit_all(dir, Right::Enter))?;
             return Ok(None);
         }
+        contacts::note_foreign_objects();
         let (mut rules, mut writable) = self.rules()?;
         let mut tmpdir = tempfile::Builder::new();
         tmpdir.prefix("afterimage-").permissions(mode_for_copies());
@@ -276,10 +268,11 @@ impl SandboxOptions {
             mount: Mutex::default(),
             refused: Mutex::default(),
             has_hidden_change: AtomicBool::new(false),
+            has_foreign_call: AtomicBool::new(false),
             closures: self.closures.clone(),
             allows_network: self.allows_network,
             refused_addresses: Mutex::default(),
-            processes: Processes::default(),
+            contacts: Contacts::default(),
         })))
     }
 }
@@ -338,8 +331,11 @@ impl Sandbox {
             (self.user.as_ref()).is_some_and(|user| paths.iter().any(|path| user.is_in_home(path)));
         let addresses = lock(&self.refused_addresses).clone();
         let has_hidden_change = self.has_hidden_change.load(Ordering::Relaxed);
-        (!paths.is_empty() || !addresses.is_empty() || has_hidden_change).then_some(Refusal {
+        let has_foreign_call = self.has_foreign_call.load(Ordering::Relaxed);
+        let has_unknown_target = has_hidden_change || has_foreign_call;
+        (!paths.is_empty() || !addresses.is_empty() || has_unknown_target).then_some(Refusal {
             has_hidden_change,
+            has_foreign_call,
             paths,
             is_in_home,
             addresses,
@@ -348,6 +344,10 @@ impl Sandbox {
 
     /// The result of a call that must not run. An error is its negated number.
     pub fn answer(&self, caller: &Caller, call: Call) -> Option<i64> {
+        if call.is_foreign() {
+            self.has_foreign_call.store(true, Ordering::Relaxed);
+            return Some(-i64::from(libc::ENOSYS));
+        }
         if call.hides_process() {
             return Some(0);
         }
@@ -371,8 +371,8 @@ impl Sandbox {
             };
             follow_switch(call, dir, right);
         }
-        self.processes.note(caller.thread);
-        signals::answer(&self.processes, caller, call)
+        self.contacts.note(caller);
+        (self.contacts.answer_signal(caller, call))
             .or_else(|| self.answer_change(caller, call))
             .or_else(|| self.answer_socket(caller, call))
     }
@@ -381,21 +381,17 @@ impl Sandbox {
         if self.allows_network {
             return None;
         }
-        let network = Network {
-            caller,
-            processes: &self.processes,
-            read_link: &|path| self.read_link(caller, path),
-            is_own_file: &|path| {
-                self.own.iter().any(|dir| path.starts_with(dir))
-                    || self.shared.permits(path, Change::Modify)
-            },
+        let read_link = |path: &Path| self.read_link(caller, path);
+        let is_own_file = |path: &Path| {
+            self.own.iter().any(|dir| path.starts_with(dir))
+                || self.shared.permits(path, Change::Modify)
         };
-        let errno = match network.check(call).err()? {
+        let checked = (self.contacts).check_server(caller, call, &read_link, &is_own_file);
+        let errno = match checked.err()? {
             Denial::Fails(errno) => errno,
             Denial::Refused(address) => {
                 lock(&self.refused_addresses).insert(address);
-                // Few clients try again after this error.
-                libc::EACCES
+                contacts::REFUSED
             }
         };
         Some(-i64::from(errno))
@@ -478,22 +474,6 @@ impl Sandbox {
             Some(Ok(())) => Ruling::Refused,
             _ => Ruling::Impossible,
         }
-    }
-}
-
-/// Whether the change ends with the processes: it is to a terminal, a pipe, a file in memory, or the
-/// settings of a process.
-fn keeps_nothing(path: &Path, change: Change) -> bool {
-    let is_number = |name: &std::ffi::OsStr| name.to_string_lossy().parse::<u32>().is_ok();
-    let in_proc = path.strip_prefix("/proc").ok();
-    let is_of_process = in_proc.is_some_and(|rest| rest.iter().next().is_some_and(is_number))
-        || path.as_os_str().as_encoded_bytes().starts_with(b"/memfd:");
-    match change {
-        Change::Modify | Change::Write => {
-            is_of_process || DEVICES.iter().any(|device| path.starts_with(device))
-        }
-        Change::Attributes => is_of_process || path.parent() == Some(TERMINALS.as_ref()),
-        _ => false,
     }
 }
 

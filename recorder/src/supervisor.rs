@@ -49,6 +49,10 @@ const STOP: Header = [[0; 4]; 2];
 /// An `errno`, or 0 and a wait status. There is one when the supervisor is ready, and one for each
 /// check when all its processes have ended.
 type Reply = [[u8; 4]; 2];
+/// For so long, a program's background work may go on after its exit, as a compaction does.
+const GRACE: std::time::Duration = std::time::Duration::from_secs(3);
+/// A status has this bit if processes that the command has left were killed. `wait` uses only 16.
+const HAS_SURVIVORS: i32 = 1 << 30;
 
 /// The connections to all supervisors of this process.
 static RUNNING: Mutex<Vec<Arc<UnixStream>>> = Mutex::new(Vec::new());
@@ -119,7 +123,7 @@ impl Supervisor {
                 libc::setpgid(0, 0);
                 close_others(0, &theirs);
                 let reaper = Reaper::new(&theirs, None);
-                reaper::reply(&theirs, reaper.map(|it| it.supervise(program)));
+                reaper::reply(&theirs, reaper.map(|it| it.supervise(program, GRACE)));
                 libc::_exit(0)
             })
         };
@@ -213,13 +217,17 @@ impl Supervisor {
         Ok(())
     }
 
-    fn reply(&self) -> io::Result<ExitStatus> {
+    /// Also returns whether processes that the command has left were killed.
+    fn reply(&self) -> io::Result<(ExitStatus, bool)> {
         let mut reply = Reply::default();
         let killed = |_| io::Error::other("the supervisor was killed");
         let read = (&*self.socket).read_exact(reply.as_flattened_mut());
         read.map_err(killed)?;
         match reply.map(i32::from_ne_bytes) {
-            [0, status] => Ok(ExitStatus::from_raw(status)),
+            [0, status] => Ok((
+                ExitStatus::from_raw(status & !HAS_SURVIVORS),
+                status & HAS_SURVIVORS != 0,
+            )),
             [errno, _] => Err(io::Error::from_raw_os_error(errno)),
         }
     }
@@ -241,25 +249,29 @@ impl Running {
         if !is_readable_before(&self.supervisor.socket, deadline)? {
             return self.kill().map(|_| None);
         }
-        self.status().map(Some)
+        self.status().map(|(status, _)| Some(status))
     }
 
-    /// Like `finish`, but waits until `stop` returns true.
-    pub fn wait(self, stop: &dyn Fn() -> bool) -> io::Result<End> {
+    /// Like `finish`, but waits until `stop` returns true. Calls `on_survivors` if processes that
+    /// the first has left were killed.
+    pub fn wait(self, stop: &dyn Fn() -> bool, on_survivors: impl FnOnce()) -> io::Result<End> {
         loop {
             let has_ended = is_readable_before(&self.supervisor.socket, now() + STOP_INTERVAL)?;
             if stop() {
                 return Ok(End::Stopped);
             }
             if has_ended {
-                let status = self.status()?;
+                let (status, has_survivors) = self.status()?;
+                if has_survivors {
+                    on_survivors();
+                }
                 let exit = End::Exit(libc::WEXITSTATUS(status.into_raw()));
                 return Ok(status.signal().map_or(exit, End::Signal));
             }
         }
     }
 
-    fn status(mut self) -> io::Result<ExitStatus> {
+    fn status(mut self) -> io::Result<(ExitStatus, bool)> {
         self.has_ended = true;
         self.supervisor.reply()
     }
@@ -267,7 +279,7 @@ impl Running {
     fn kill(&mut self) -> io::Result<ExitStatus> {
         self.has_ended = true;
         self.supervisor.send(STOP.as_flattened(), &[])?;
-        self.supervisor.reply()
+        self.supervisor.reply().map(|(status, _)| status)
     }
 }
 

@@ -6,7 +6,6 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::io;
 use std::mem::MaybeUninit;
-use std::net::IpAddr;
 use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -21,39 +20,6 @@ use rustix::thread::UnshareFlags;
 #[allow(clippy::disallowed_methods)] // Real processes take real time.
 pub fn now() -> Instant {
     Instant::now()
-}
-
-/// The process group of a process. rustix's `getpgid` can't return that of a kernel thread, which is 0.
-pub fn group_of(process: u32) -> Option<u32> {
-    // SAFETY: no pointer is passed.
-    u32::try_from(unsafe { libc::getpgid(process as libc::pid_t) }).ok()
-}
-
-/// The addresses of this machine's network interfaces.
-pub fn interface_addresses() -> io::Result<Vec<IpAddr>> {
-    let mut first = std::ptr::null_mut();
-    // SAFETY: libc makes a valid list, which is read only before it is freed. Each address is null,
-    // or has the type that its family says.
-    unsafe {
-        checked(libc::getifaddrs(&mut first))?;
-        let interfaces = std::iter::successors(first.as_ref(), |last| last.ifa_next.as_ref());
-        let addresses = Vec::from_iter(interfaces.filter_map(|interface| {
-            let address = interface.ifa_addr;
-            match i32::from(address.as_ref()?.sa_family) {
-                libc::AF_INET => {
-                    let ip = (*address.cast::<libc::sockaddr_in>()).sin_addr;
-                    Some(IpAddr::from(ip.s_addr.to_ne_bytes()))
-                }
-                libc::AF_INET6 => {
-                    let ip = (*address.cast::<libc::sockaddr_in6>()).sin6_addr;
-                    Some(IpAddr::from(ip.s6_addr))
-                }
-                _ => None,
-            }
-        }));
-        libc::freeifaddrs(first);
-        Ok(addresses)
-    }
 }
 
 /// Maps a binary that a running process has mapped too. Drop the map before that process goes on:

@@ -7,7 +7,7 @@
 #![allow(clippy::disallowed_methods)] // Real programs, real files.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, Metadata, Permissions};
 use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown, symlink};
@@ -17,11 +17,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
 use afterimage_disk::__private::Remedy;
+use afterimage_disk::recording::role;
 use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps, mknodat, utimensat};
 use serde::{Deserialize, Serialize};
 
 use crate::capture::node::now;
 use crate::capture::notes::Note;
+use crate::omission::Omission;
+use crate::originals::named;
 use crate::recording::{Op, Recording};
 use crate::sandbox::Sandbox;
 use crate::scratch::access::is_root;
@@ -29,10 +32,10 @@ use crate::scratch::remove_entry;
 use crate::tmpdir;
 use crate::tracee::changes::Change;
 
-/// At most this many kills are tried for their temporary files.
-const KILLS_MAX: usize = 4;
 /// A lock names its holder in no more bytes than this.
 const LOCK_LEN_MAX: u64 = 256;
+/// The recording keeps no longer text of another file.
+const TEXT_LEN_MAX: u64 = 4096;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct TempFile {
@@ -43,7 +46,7 @@ pub(crate) struct TempFile {
     mode: u32,
     uid: u32,
     gid: u32,
-    /// What a lock contains, or the target of a link.
+    /// The text of a file, or the target of a link.
     content: String,
 }
 
@@ -62,14 +65,22 @@ struct History {
     lifetimes: Vec<Lifetime>,
 }
 
+#[derive(Clone, Copy)]
+struct Creation {
+    /// The number of events before it.
+    at: usize,
+    /// False for a file that is renamed or linked into place.
+    begins_empty: bool,
+}
+
 /// Follows the recorded run's changes outside of its directory.
 pub(crate) struct Tracker {
     /// The number of events so far.
     events: Arc<AtomicUsize>,
     /// Without symbolic links.
     tmpdir: Option<PathBuf>,
-    /// That number at the latest creation of each path.
-    created: BTreeMap<PathBuf, usize>,
+    /// The latest creation of each path.
+    created: BTreeMap<PathBuf, Creation>,
     removed: BTreeMap<PathBuf, History>,
 }
 
@@ -88,25 +99,46 @@ impl Tracker {
         let events = self.events.load(Ordering::Relaxed);
         match (change, status) {
             (Change::Write | Change::Create | Change::Replace, None) => {
-                self.created.insert(path.to_owned(), events);
+                let begins_empty = change != Change::Replace;
+                let creation = Creation {
+                    at: events,
+                    begins_empty,
+                };
+                self.created.insert(path.to_owned(), creation);
             }
             (Change::Remove, Some(status)) => {
                 // A file may have come with a directory that was renamed into place.
-                let from = path.ancestors().find_map(|above| self.created.get(above));
-                if let Some(&from) = from.filter(|from| **from < events) {
-                    self.note_removal(path, status, Lifetime { from, to: events });
+                let creation = path.ancestors().find_map(|above| self.created.get(above));
+                if let Some(&creation) = creation.filter(|creation| creation.at < events) {
+                    self.note_removal(path, status, creation, events);
                 }
             }
             _ => (),
         }
     }
 
-    fn note_removal(&mut self, path: &Path, status: &Metadata, lifetime: Lifetime) {
+    /// Notes the file only for a time at which its contents are known. Any other state would be one that
+    /// no kill leaves, and could fail a correct program.
+    fn note_removal(&mut self, path: &Path, status: &Metadata, creation: Creation, to: usize) {
         let tmpdir = self.tmpdir.as_ref();
         let in_tmpdir = tmpdir.and_then(|dir| path.strip_prefix(dir).ok());
-        // An emptied file would be a state that no kill leaves, and could fail a correct program.
-        let Some(content) = storable_content(path, status) else {
-            return;
+        let until = |to| Some(Lifetime { from: to - 1, to });
+        let lasting = lasting_content(path, status);
+        // Each process that takes a lock writes another ID.
+        let is_lock_file = lasting.is_some();
+        let (content, lifetime) = if let Some(content) = lasting {
+            (
+                content,
+                Some(Lifetime {
+                    from: creation.at,
+                    to,
+                }),
+            )
+        } else if let Some(text) = self.public_text(path, status) {
+            (text, until(to))
+        } else {
+            let created = until(creation.at.max(1)).filter(|_| creation.begins_empty);
+            (String::new(), created)
         };
         let file = TempFile {
             path: path.to_owned(),
@@ -117,9 +149,25 @@ impl Tracker {
             content,
         };
         let earlier = self.removed.remove(path);
+        let earlier =
+            earlier.filter(|history| history.file.content == file.content || is_lock_file);
         let mut lifetimes = earlier.map_or_default(|history| history.lifetimes);
-        lifetimes.push(lifetime);
+        lifetimes.extend(lifetime);
         (self.removed).insert(path.to_owned(), History { file, lifetimes });
+    }
+
+    /// `None` for a file that is kept from other users, since it may hold a secret.
+    fn public_text(&self, path: &Path, status: &Metadata) -> Option<String> {
+        const OTHERS_READ: u32 = 0o004;
+        const OTHERS_ENTER: u32 = 0o001;
+        let dirs = path.ancestors().skip(1);
+        let mut dirs = dirs.take_while(|dir| Some(*dir) != self.tmpdir.as_deref());
+        let is_open = |dir: &Path| {
+            dir.metadata()
+                .is_ok_and(|status| status.mode() & OTHERS_ENTER != 0)
+        };
+        let is_public = status.mode() & OTHERS_READ != 0 && dirs.all(is_open);
+        (is_public && status.len() <= TEXT_LEN_MAX).then(|| fs::read_to_string(path).ok())?
     }
 
     /// A path that is not UTF-8 has none.
@@ -129,8 +177,8 @@ impl Tracker {
     }
 }
 
-/// `None` for a file with bytes that is no lock: those may be secret, or may have changed since the kill.
-fn storable_content(path: &Path, status: &Metadata) -> Option<String> {
+/// `None` for a file with bytes that is no lock: those may have changed during its life.
+fn lasting_content(path: &Path, status: &Metadata) -> Option<String> {
     if status.is_symlink() {
         return path.read_link().ok()?.into_os_string().into_string().ok();
     }
@@ -147,7 +195,7 @@ fn storable_content(path: &Path, status: &Metadata) -> Option<String> {
     (is_process_id || names.any(|name| is_lock(&name.to_string_lossy()))).then_some(content)
 }
 
-fn is_lock(name: &str) -> bool {
+pub(crate) fn is_lock(name: &str) -> bool {
     Remedy::for_lock(name).is_some()
 }
 
@@ -175,9 +223,18 @@ struct Candidate {
     lifetimes: Vec<Lifetime>,
 }
 
-/// A few kills that together leave as many of the temporary files as they can, the likely locks first.
+/// The gap if no kill can leave some of the temporary files as they were.
+pub(crate) fn unknown_files(recording: &Recording) -> Option<Omission> {
+    let all = candidates(recording).into_iter();
+    let unknown = all.filter(|candidate| candidate.lifetimes.is_empty());
+    let roles = BTreeSet::from_iter(unknown.map(|candidate| role(&candidate.name)));
+    (!roles.is_empty()).then(|| Omission::UnknownTempFiles(named(roles.iter())))
+}
+
+/// A few kills that together leave a temporary file of each [`role`], the likely locks first.
 pub(crate) fn kills(recording: &Recording) -> Vec<Kill> {
-    let all = candidates(recording);
+    let mut all = candidates(recording);
+    all.retain(|candidate| !candidate.lifetimes.is_empty());
     let is_left = |candidate: &Candidate, event: usize| {
         let mut lifetimes = candidate.lifetimes.iter();
         lifetimes.any(|life| (life.from..life.to).contains(&event))
@@ -189,11 +246,13 @@ pub(crate) fn kills(recording: &Recording) -> Vec<Kill> {
         let events: usize = lifetimes.iter().map(|life| life.to - life.from).sum();
         Reverse((is_lock(&candidate.name), lifetimes.len() > 1, events))
     });
+    let mut roles = BTreeSet::new();
+    wanted.retain(|candidate| roles.insert(role(&candidate.name)));
     let mut kills = Vec::new();
-    while let Some(first) = wanted.first().filter(|_| kills.len() < KILLS_MAX) {
+    while let Some(first) = wanted.first() {
         let Lifetime { from, to } = first.lifetimes[0];
         let acknowledgement = (from..to).find(|event| recording.events[*event].op.is_print());
-        let event = acknowledgement.unwrap_or(to - 1);
+        let event = acknowledgement.unwrap_or(from);
         wanted.retain(|candidate| !is_left(candidate, event));
         let left = all.iter().filter(|candidate| is_left(candidate, event));
         kills.push(Kill {
@@ -205,7 +264,7 @@ pub(crate) fn kills(recording: &Recording) -> Vec<Kill> {
     kills
 }
 
-/// Each has a lifetime, and all lifetimes are within the recording.
+/// All lifetimes are within the recording.
 fn candidates(recording: &Recording) -> Vec<Candidate> {
     let prefix = Note::TempFile.to_string();
     let notes = recording.notes.keys();
@@ -239,10 +298,9 @@ fn candidates(recording: &Recording) -> Vec<Candidate> {
         lifetimes,
     });
     let mut all = Vec::from_iter(outside.chain(recorded));
-    all.retain_mut(|Candidate { lifetimes, .. }| {
+    for Candidate { lifetimes, .. } in &mut all {
         lifetimes.retain(|life| life.from < life.to && life.to <= recording.events.len());
-        !lifetimes.is_empty()
-    });
+    }
     all
 }
 

@@ -107,8 +107,8 @@ impl Test {
         self
     }
 
-    /// Leaves the saves after a crash untested: [`Test::observe`] does not run the program again, and a
-    /// check of a log need not save.
+    /// Leaves the saves after a crash untested: the program is not run again, and a check of a log need
+    /// not save.
     pub fn no_later_saves(mut self) -> Self {
         self.checking.later_saves = LaterSaves::Off;
         self

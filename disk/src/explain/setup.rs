@@ -7,7 +7,8 @@
 //! that publishes a file by a rename or a link: once that persists, the file must be whole.
 //!
 //! A suppressed failure decides nothing if it may hide damage: the file that the check waits for is half
-//! made, or one of the initial files has changed, as in a migration.
+//! made, or one of the initial files has changed, as in a migration. The same holds if the check
+//! complains of something else than in the initial files.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,6 +24,7 @@ pub(super) struct Setup {
     end: usize,
     initial_image: u64,
     initial_files: Files,
+    initial_message: String,
     /// `None` if an acknowledgement ended the setup.
     commit: Option<Commit>,
 }
@@ -37,7 +39,7 @@ struct Commit {
 /// Why a failure does not count.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Suppression {
-    /// The initial files, and the file that the check waits for, are as they were at the start.
+    /// The initial files, and the file that the check waits for, are as they were at the start, and so is the message.
     Unchanged,
     /// One of them is half made, changed or gone. That may be a bug, so the search is incomplete.
     Undecided,
@@ -45,7 +47,13 @@ pub(super) enum Suppression {
 
 impl Setup {
     /// The first `end` events. `is_committed`: the check accepts the files after them.
-    pub fn new(events: &Events<'_>, initial: &SimFs, end: usize, is_committed: bool) -> Self {
+    pub fn new(
+        events: &Events<'_>,
+        initial: &SimFs,
+        initial_message: String,
+        end: usize,
+        is_committed: bool,
+    ) -> Self {
         let commit = is_committed.then(|| {
             let (op, path) = (events.op(end - 1), events.step(end - 1).path.clone());
             Commit {
@@ -60,6 +68,7 @@ impl Setup {
             end,
             initial_image: initial.image_hash(),
             initial_files: files_of(initial),
+            initial_message,
             commit,
         }
     }
@@ -90,12 +99,19 @@ impl Setup {
         let is_as_at_start = |path: &str| files.get(path) == self.initial_files.get(path);
         if !is_as_at_start(&commit.path) {
             (!is_after || !commit.publishes).then_some(Suppression::Undecided)
-        } else if self.initial_files.keys().all(|path| is_as_at_start(path)) {
+        } else if self.initial_files.keys().all(|path| is_as_at_start(path))
+            && without_digits(&failure.message) == without_digits(&self.initial_message)
+        {
             Some(Suppression::Unchanged)
         } else {
             Some(Suppression::Undecided)
         }
     }
+}
+
+/// A message may have a time or a process ID.
+fn without_digits(message: &str) -> String {
+    message.replace(char::is_numeric, "")
 }
 
 fn files_of(disk: &SimFs) -> Files {

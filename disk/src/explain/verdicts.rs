@@ -227,10 +227,12 @@ impl<'a> Verdicts<'a> {
         let checks_end = self.progress().checks.saturating_add(checks_max);
         let kill = |of: &ReplayedDisk| self.check_crash(of, &of.kill());
         let initial = timeline.moment(&Syncs::new(), 0)?;
-        if self.key(&initial, 0).promised > 0 || !matches!(kill(&initial).1, Some(Verdict::Fail(_)))
-        {
+        if self.key(&initial, 0).promised > 0 {
             return Ok(());
         }
+        let Some(Verdict::Fail(message)) = kill(&initial).1 else {
+            return Ok(());
+        };
         let (mut end, mut is_known, mut is_committed) = (events.len() + 1, true, false);
         timeline.walk(&Syncs::new(), 1..end, |moment| {
             if self.key(moment, 0).promised == 0 && self.go_on() {
@@ -246,7 +248,7 @@ impl<'a> Verdicts<'a> {
             ControlFlow::Break(())
         })?;
         let mut known = self.known.borrow_mut();
-        known.setup = Some(Setup::new(events, &initial.disk, end, is_committed).into());
+        known.setup = Some(Setup::new(events, &initial.disk, message, end, is_committed).into());
         known.is_setup_known = is_known;
         Ok(())
     }

@@ -1,17 +1,19 @@
-//! The system calls that change a real file, and the paths that they name.
+//! The system calls that change a real file or reach another program, and the rules for them.
 
-use std::io;
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{io, thread};
 
-use afterimage_syscalls::changes::{Change, HiddenPath, changes, read_real_link};
-use afterimage_syscalls::filter::{HIDING, OLD_CHANGES, OPENS, OUTSIDE_CHANGES};
-use afterimage_syscalls::seccomp::{Only, filter, native};
-use afterimage_syscalls::{Call, Caller};
-use libc::c_long;
+use afterimage_syscalls::changes::{Change, HiddenPath, changes, keeps_nothing, read_real_link};
+use afterimage_syscalls::contacts::{self, Contacts, Denial};
+use afterimage_syscalls::filter::{CONTACTS, HIDING, OLD_CHANGES, OPENS, OUTSIDE_CHANGES};
+use afterimage_syscalls::seccomp::{Only, guarding_filter, listen_to_calls, native};
+use afterimage_syscalls::{Call, Caller, handover, serve};
+use libc::{c_long, sock_filter};
 
 use super::RealIoError;
-use crate::interposer::{INTERPOSER, PathFilter};
+use crate::interposer::{INTERPOSER, Interposer, PathFilter};
 
 pub use afterimage_syscalls::Watcher;
 
@@ -33,6 +35,56 @@ pub fn refuse_changes<T: Send>(
     watcher: &Watcher,
     work: impl FnOnce() -> T + Send,
 ) -> Result<T, RealIoError> {
+    let rules = Arc::new(Rules::of_this_thread());
+    let own_rules = rules.clone();
+    let answer = move |caller: &Caller, call| own_rules.answer(caller, call);
+    let result = watcher
+        .watch(&held_calls(), answer, work)
+        .map_err(unprotected)?;
+    rules.take_refusal().map_or(Ok(result), Err)
+}
+
+/// Guards the processes that the calling thread forks from now on. A [`ForkGuard`] must be at the other
+/// end of `socket`.
+pub fn guard_forks(socket: impl AsFd) -> Result<(), RealIoError> {
+    let listener = listen_to_calls(&held_calls()).map_err(unprotected)?;
+    let sent = handover::send(socket, std::process::id().into(), listener);
+    sent.map_err(RealIoError::Unprotected)
+}
+
+/// Answers the calls of another process's forks. That process itself is not restricted.
+pub struct ForkGuard(Arc<Rules>);
+
+impl ForkGuard {
+    /// Waits for the call of [`guard_forks`]. A thread then serves until the last of the processes has ended.
+    pub fn accept(socket: impl AsFd) -> io::Result<Self> {
+        let (parent, listener) = handover::await_file(socket)?;
+        let rules = Arc::new(Rules::of_this_thread());
+        let own_rules = rules.clone();
+        let answer = move |caller: &Caller, call| {
+            let as_own_thread = format!("/proc/{parent}/task/{}", caller.thread);
+            let mut is_parent = false;
+            own_rules.unobserved(&mut || is_parent = Path::new(&as_own_thread).exists());
+            (!is_parent).then(|| own_rules.answer(caller, call))?
+        };
+        thread::Builder::new().spawn(move || serve(&listener, None, &answer))?;
+        Ok(ForkGuard(rules))
+    }
+
+    /// The first refusal since the last call.
+    pub fn take_refusal(&self) -> Option<RealIoError> {
+        self.0.take_refusal()
+    }
+}
+
+fn unprotected(error: io::Error) -> RealIoError {
+    match error.kind() {
+        io::ErrorKind::ResourceBusy => RealIoError::BelowListener,
+        _ => RealIoError::Unprotected(error),
+    }
+}
+
+fn held_calls() -> Vec<sock_filter> {
     let by_path = OUTSIDE_CHANGES
         .iter()
         .chain(OLD_CHANGES)
@@ -43,14 +95,51 @@ pub fn refuse_changes<T: Send>(
         .map(|&(number, file)| (number, Only::Above(file, libc::STDERR_FILENO)));
     let held = writes
         .chain([SHARED_MAP, HIDING, (libc::SYS_io_uring_setup, Only::Always)])
-        .chain(OPENS.iter().copied())
+        .chain(OPENS.iter().chain(CONTACTS).copied())
         .chain(by_path);
-    let first = Arc::new(Mutex::new(None));
-    let refusals = first.clone();
-    let mount = INTERPOSER
-        .get()
-        .map(|mount| (mount.unobserved, (mount.allowed_paths)()));
-    let answer = move |caller: &Caller, call: Call| {
+    guarding_filter(held.map(native))
+}
+
+/// Decides the calls of one run.
+struct Rules {
+    /// With its exemptions.
+    mount: Option<(&'static Interposer, PathFilter)>,
+    contacts: Contacts,
+    first_refusal: Mutex<Option<RealIoError>>,
+}
+
+impl Rules {
+    fn of_this_thread() -> Self {
+        let rules = Rules {
+            mount: INTERPOSER
+                .get()
+                .map(|mount| (mount, (mount.allowed_paths)())),
+            contacts: Contacts::default(),
+            first_refusal: Mutex::default(),
+        };
+        rules.unobserved(&mut contacts::note_foreign_objects);
+        rules
+    }
+
+    fn unobserved(&self, work: &mut dyn FnMut()) {
+        match &self.mount {
+            Some((mount, _)) => (mount.unobserved)(work),
+            None => work(),
+        }
+    }
+
+    fn first_refusal(&self) -> MutexGuard<'_, Option<RealIoError>> {
+        self.first_refusal
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn take_refusal(&self) -> Option<RealIoError> {
+        self.first_refusal().take()
+    }
+
+    /// The result of a call that must not run.
+    fn answer(&self, caller: &Caller, call: Call) -> Option<i64> {
         if call.hides_process() {
             return Some(0);
         }
@@ -58,30 +147,42 @@ pub fn refuse_changes<T: Send>(
         if call.number == libc::SYS_io_uring_setup {
             return Some(-i64::from(libc::ENOSYS));
         }
-        let mut refused = None;
-        match &mount {
-            Some((unobserved, allowed)) => {
-                unobserved(&mut || refused = refusal(caller, call, Some(allowed)));
-            }
-            None => refused = refusal(caller, call, None),
-        }
-        let refused = refused?;
-        (refusals.lock().unwrap_or_else(PoisonError::into_inner)).get_or_insert(refused);
-        Some(-i64::from(libc::EROFS))
-    };
-    let filter = filter(held.map(native), libc::SECCOMP_RET_USER_NOTIF);
-    let result = watcher
-        .watch(&filter, answer, work)
-        .map_err(|error| match error.kind() {
-            io::ErrorKind::ResourceBusy => RealIoError::BelowListener,
-            _ => RealIoError::Unprotected(error),
-        })?;
-    let first = first.lock().unwrap_or_else(PoisonError::into_inner).take();
-    first.map_or(Ok(result), Err)
+        let mut result = None;
+        self.unobserved(&mut || {
+            result = if Contacts::concern(call) {
+                self.answer_contact(caller, call)
+            } else {
+                let allowed = self.mount.as_ref().map(|(_, allowed)| allowed);
+                refusal(caller, call, allowed).map(|why| self.refuse(why, libc::EROFS))
+            };
+        });
+        result
+    }
+
+    fn answer_contact(&self, caller: &Caller, call: Call) -> Option<i64> {
+        self.contacts.note(caller);
+        self.contacts.answer_signal(caller, call).or_else(|| {
+            let checked = (self.contacts).check_server(caller, call, &read_real_link, &|_| false);
+            Some(match checked.err()? {
+                Denial::Fails(errno) => -i64::from(errno),
+                Denial::Refused(address) => {
+                    self.refuse(RealIoError::Server(address), contacts::REFUSED)
+                }
+            })
+        })
+    }
+
+    fn refuse(&self, why: RealIoError, errno: i32) -> i64 {
+        self.first_refusal().get_or_insert(why);
+        -i64::from(errno)
+    }
 }
 
 /// `allowed`: the exemptions of the mount, if there is one.
 fn refusal(caller: &Caller, call: Call, allowed: Option<&PathFilter>) -> Option<RealIoError> {
+    if call.is_foreign() {
+        return Some(RealIoError::Foreign);
+    }
     let Ok(changes) = changed(caller, call) else {
         return Some(RealIoError::Hidden);
     };
@@ -94,10 +195,14 @@ fn refusal(caller: &Caller, call: Call, allowed: Option<&PathFilter>) -> Option<
     if allowed.is_some() && changes.iter().any(fails_anyway) {
         return None;
     }
-    let mut paths = changes.into_iter().map(|(path, _)| path);
-    let path =
-        paths.find(|path| can_hold_data(path) && !allowed.is_some_and(|allows| allows(path)));
-    path.map(RealIoError::Refused)
+    let is_refused = |(path, change): &(PathBuf, Change)| {
+        // Pipes and sockets have no absolute path.
+        path.is_absolute()
+            && !keeps_nothing(path, *change)
+            && !allowed.is_some_and(|allows| allows(path))
+    };
+    let (path, _) = changes.into_iter().find(is_refused)?;
+    Some(RealIoError::Refused(path))
 }
 
 fn changed(caller: &Caller, call: Call) -> Result<Vec<(PathBuf, Change)>, HiddenPath> {
@@ -111,10 +216,7 @@ fn changed(caller: &Caller, call: Call) -> Result<Vec<(PathBuf, Change)>, Hidden
             protection as i32 & libc::PROT_WRITE != 0 && flags as i32 & libc::MAP_ANONYMOUS == 0;
         return Ok(Vec::from_iter(open_file(caller, file).filter(|_| stores)));
     }
-    // A socket's file has no content, and a file without a name counts when it is written.
-    if number == libc::SYS_bind {
-        return Ok(Vec::new());
-    }
+    // A file without a name counts when it is written.
     let mut changes = changes(caller, call, &read_real_link)?;
     changes.retain(|(_, change)| *change != Change::CreateUnnamed);
     Ok(changes)
@@ -123,13 +225,4 @@ fn changed(caller: &Caller, call: Call) -> Result<Vec<(PathBuf, Change)>, Hidden
 fn open_file(caller: &Caller, descriptor: u64) -> Option<(PathBuf, Change)> {
     let path = caller.descriptor(descriptor).read_link().ok()?;
     Some((path, Change::Modify))
-}
-
-/// Pipes and sockets have no absolute path.
-fn can_hold_data(path: &Path) -> bool {
-    let is_special = ["/dev", "/proc", "/sys"]
-        .iter()
-        .any(|dir| path.starts_with(dir));
-    let is_in_memory = path.as_os_str().as_encoded_bytes().starts_with(b"/memfd:");
-    path.is_absolute() && !is_in_memory && (!is_special || path.starts_with("/dev/shm"))
 }

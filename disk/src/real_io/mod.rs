@@ -5,7 +5,7 @@
     target_os = "linux",
     any(target_arch = "x86_64", target_arch = "aarch64")
 ))]
-mod calls;
+pub(crate) mod calls;
 
 /// Other systems do not show a thread's calls.
 #[cfg(not(all(
@@ -22,7 +22,10 @@ mod calls {
         _: &Watcher,
         work: impl FnOnce() -> T,
     ) -> Result<T, super::RealIoError> {
-        Ok(work())
+        match std::env::var_os("AFTERIMAGE_NO_SANDBOX") {
+            Some(value) if !value.is_empty() => Ok(work()),
+            _ => Err(super::RealIoError::Unsupported),
+        }
     }
 }
 
@@ -44,6 +47,21 @@ pub enum RealIoError {
          not readable. The file may be a real one, so the change was refused"
     )]
     Hidden,
+    #[error(
+        "the test starts a 32-bit program, which can't be kept from real files, so its calls were refused"
+    )]
+    Foreign,
+    /// With the address in words.
+    #[error(
+        "the test tries to reach {0}, which it has not started. That could pass simulated damage on to a \
+         real server, so the call was refused"
+    )]
+    Server(String),
+    #[error(
+        "the test can't be kept from real files, because only Linux shows a thread's calls. \
+         AFTERIMAGE_NO_SANDBOX=1 accepts that risk for all tests on this system"
+    )]
+    Unsupported,
     /// Linux allows one listener for a thread, and a thread never loses its filter.
     #[error(
         "the test can't be kept from real files, because its thread has a seccomp listener already. \
@@ -87,8 +105,15 @@ impl RealIoGuard {
             // The filter goes on a new thread.
             return self.run(work);
         }
-        let joined = thread::scope(|scope| scope.spawn(work).join());
-        Ok(joined.unwrap_or_else(|panic| panic::resume_unwind(panic)))
+        let on_new_thread = || {
+            let joined = thread::scope(|scope| scope.spawn(work).join());
+            joined.unwrap_or_else(|panic| panic::resume_unwind(panic))
+        };
+        if allows_real_io {
+            Ok(on_new_thread())
+        } else {
+            self.run(on_new_thread)
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 use libc::{c_long, seccomp_notif};
 
 use crate::filter::{HIDING, SYS_SETXATTRAT};
-use crate::seccomp::ARCHS;
+use crate::seccomp::{ARCHS, X32};
 
 pub const HERE: u64 = libc::AT_FDCWD as u64;
 pub const NO_FOLLOW: u64 = libc::AT_SYMLINK_NOFOLLOW as u64;
@@ -16,12 +16,24 @@ pub struct Call {
 }
 
 impl Call {
-    /// The call that a listener holds. `None` for the call of a 32-bit program.
-    pub fn held(held: &seccomp_notif) -> Option<Call> {
-        (held.data.arch == ARCHS[0]).then_some(Call {
-            number: held.data.nr.into(),
+    /// Stands for the number of each call of a 32-bit program, which nothing here decodes.
+    const FOREIGN: c_long = -1;
+
+    /// The call that a listener holds.
+    pub fn held(held: &seccomp_notif) -> Call {
+        let is_native = held.data.arch == ARCHS[0] && (held.data.nr as u32) < X32;
+        Call {
+            number: if is_native {
+                held.data.nr.into()
+            } else {
+                Call::FOREIGN
+            },
             args: held.data.args,
-        })
+        }
+    }
+
+    pub fn is_foreign(self) -> bool {
+        self.number == Call::FOREIGN
     }
 
     /// Whether it would keep other processes from the caller's memory, and so from the paths in its calls.

@@ -22,6 +22,19 @@ const LINKS_MAX: usize = 40;
 /// The links that lead each process to itself.
 const OWN_PROCESS: [&str; 2] = ["/proc/self", "/proc/thread-self"];
 
+/// The devices that keep nothing of what is written to them, and terminals.
+pub const DEVICES: [&str; 8] = [
+    "/dev/null",
+    "/dev/zero",
+    "/dev/full",
+    "/dev/random",
+    "/dev/urandom",
+    "/dev/tty",
+    "/dev/ptmx",
+    TERMINALS,
+];
+const TERMINALS: &str = "/dev/pts";
+
 /// Reads a symbolic link. Any other file has an empty target, and a missing file has none.
 pub type ReadLink<'a> = &'a dyn Fn(&Path) -> Option<PathBuf>;
 
@@ -52,6 +65,22 @@ pub enum Change {
     Remove,
     /// Another file is moved to the path.
     Replace,
+}
+
+/// Whether the change ends with the processes: it is to a terminal, a pipe, a file in memory, or the
+/// settings of a process.
+pub fn keeps_nothing(path: &Path, change: Change) -> bool {
+    let is_number = |name: &OsStr| name.to_string_lossy().parse::<u32>().is_ok();
+    let in_proc = path.strip_prefix("/proc").ok();
+    let is_of_process = in_proc.is_some_and(|rest| rest.iter().next().is_some_and(is_number))
+        || path.as_os_str().as_encoded_bytes().starts_with(b"/memfd:");
+    match change {
+        Change::Modify | Change::Write => {
+            is_of_process || DEVICES.iter().any(|device| path.starts_with(device))
+        }
+        Change::Attributes => is_of_process || path.parent() == Some(TERMINALS.as_ref()),
+        _ => false,
+    }
 }
 
 /// A path as a call names it.

@@ -80,7 +80,7 @@ pub const UNHELD_SEND: c_int = libc::MSG_SYN;
 /// The mark of [`crate::sys::kill_unheld`].
 pub(crate) const UNHELD_KILL: u32 = 0x6b69_6c6c;
 
-/// The calls that reach a socket or a process. `send` is a `sendto` without an address. The address
+/// The calls that reach a socket, a process or a System V object. `send` is a `sendto` without an address. The address
 /// of a `sendmsg` is in memory, where a filter can't look.
 pub const CONTACTS: &[(c_long, Only)] = &[
     (libc::SYS_connect, Only::Always),
@@ -95,6 +95,12 @@ pub const CONTACTS: &[(c_long, Only)] = &[
     (libc::SYS_rt_tgsigqueueinfo, Only::Always),
     (libc::SYS_pidfd_open, Only::Always),
     (libc::SYS_pidfd_send_signal, Only::Always),
+    (libc::SYS_shmat, Only::Always),
+    (libc::SYS_shmctl, Only::Always),
+    (libc::SYS_semget, Only::Always),
+    (libc::SYS_semctl, Only::Always),
+    (libc::SYS_msgget, Only::Always),
+    (libc::SYS_msgctl, Only::Always),
 ];
 
 const MAPS: &[(c_long, Only)] = &[

@@ -107,12 +107,14 @@ fn skip_if_equal(value: u32) -> sock_filter {
 
 /// A filter that takes `action` for these calls, and allows the others.
 pub fn filter(holds: impl IntoIterator<Item = Hold>, action: u32) -> Vec<sock_filter> {
-    let (mut filter, hold) = (Vec::new(), step(BPF_RET | BPF_K, action, 0, 0));
-    if action == libc::SECCOMP_RET_TRACE {
-        // A tracer must learn of a program whose calls have other numbers.
-        filter.extend([load(ARCH), skip_if_equal(ARCHS[0]), hold]);
-        filter.extend([load(NUMBER), skip_unless(BPF_JGE, X32, 1), hold]);
-    }
+    let hold = step(BPF_RET | BPF_K, action, 0, 0);
+    // A tracer must learn of a program whose calls have other numbers.
+    let mut filter = Vec::from_iter(
+        (action == libc::SECCOMP_RET_TRACE)
+            .then(|| foreign(action))
+            .into_iter()
+            .flatten(),
+    );
     for (arch, number, only) in holds {
         let condition = only.steps();
         let rest = condition.len() as u8 + 1;
@@ -122,6 +124,19 @@ pub fn filter(holds: impl IntoIterator<Item = Hold>, action: u32) -> Vec<sock_fi
     }
     filter.push(step(BPF_RET | BPF_K, libc::SECCOMP_RET_ALLOW, 0, 0));
     filter
+}
+
+/// The same for a listener that also gets each call of a 32-bit program, so that it can refuse them.
+pub fn guarding_filter(holds: impl IntoIterator<Item = Hold>) -> Vec<sock_filter> {
+    let action = libc::SECCOMP_RET_USER_NOTIF;
+    [&foreign(action)[..], &filter(holds, action)].concat()
+}
+
+/// The steps that take `action` for each call whose number is not that of this processor.
+fn foreign(action: u32) -> [sock_filter; 6] {
+    let hold = step(BPF_RET | BPF_K, action, 0, 0);
+    let (is_native, is_x32) = (skip_if_equal(ARCHS[0]), skip_unless(BPF_JGE, X32, 1));
+    [load(ARCH), is_native, hold, load(NUMBER), is_x32, hold]
 }
 
 /// A filter that allows these calls, and stops at all others. A 32-bit call fails.

@@ -3,6 +3,7 @@
 #![deny(clippy::undocumented_unsafe_blocks)]
 
 use std::io;
+use std::net::IpAddr;
 
 /// The result of a libc call that sets `errno`.
 pub fn checked<T: From<i8> + PartialEq>(result: T) -> io::Result<T> {
@@ -28,4 +29,37 @@ pub fn read_memory(thread: u32, address: u64, to: &mut [u8]) -> bool {
     // SAFETY: the kernel writes only to `to`, and checks the other range itself.
     let len = unsafe { libc::process_vm_readv(thread as libc::pid_t, &ours, 1, &theirs, 1, 0) };
     usize::try_from(len) == Ok(to.len())
+}
+
+/// The process group of a process. rustix's `getpgid` can't return that of a kernel thread, which is 0.
+pub fn group_of(process: u32) -> Option<u32> {
+    // SAFETY: no pointer is passed.
+    u32::try_from(unsafe { libc::getpgid(process as libc::pid_t) }).ok()
+}
+
+/// The addresses of this machine's network interfaces.
+pub fn interface_addresses() -> io::Result<Vec<IpAddr>> {
+    let mut first = std::ptr::null_mut();
+    // SAFETY: libc makes a valid list, which is read only before it is freed. Each address is null,
+    // or has the type that its family says.
+    unsafe {
+        checked(libc::getifaddrs(&mut first))?;
+        let interfaces = std::iter::successors(first.as_ref(), |last| last.ifa_next.as_ref());
+        let addresses = Vec::from_iter(interfaces.filter_map(|interface| {
+            let address = interface.ifa_addr;
+            match i32::from(address.as_ref()?.sa_family) {
+                libc::AF_INET => {
+                    let ip = (*address.cast::<libc::sockaddr_in>()).sin_addr;
+                    Some(IpAddr::from(ip.s_addr.to_ne_bytes()))
+                }
+                libc::AF_INET6 => {
+                    let ip = (*address.cast::<libc::sockaddr_in6>()).sin6_addr;
+                    Some(IpAddr::from(ip.s6_addr))
+                }
+                _ => None,
+            }
+        }));
+        libc::freeifaddrs(first);
+        Ok(addresses)
+    }
 }

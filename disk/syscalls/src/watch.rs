@@ -3,7 +3,7 @@
 use std::net::Shutdown;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::sync::{Arc, Mutex, MutexGuard, mpsc};
 use std::thread::{self, Builder};
 use std::{fmt, io};
 
@@ -12,7 +12,7 @@ use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::{Errno, retry_on_intr};
 
 use crate::seccomp::{answer_call, held_call, listen_to_calls, wake_in_turn};
-use crate::{Call, Caller};
+use crate::{Call, Caller, lock};
 
 /// Receives one call, and ends it with the result of `answer`: see [`answer_call`].
 pub fn serve_call(
@@ -29,7 +29,7 @@ pub fn serve_call(
 }
 
 /// The result of a held call that must not run.
-type Answer = dyn Fn(&Caller, Call) -> Option<i64> + Send + Sync;
+pub type Answer = dyn Fn(&Caller, Call) -> Option<i64> + Send + Sync;
 
 /// Watches the closures of one test. Its clones are the same watcher.
 ///
@@ -93,7 +93,7 @@ impl Watcher {
     }
 
     fn running(&self) -> MutexGuard<'_, Vec<Arc<Answer>>> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.running)
     }
 }
 
@@ -113,7 +113,7 @@ impl Drop for Registered<'_> {
 }
 
 /// Ends when `until` is shut down, or when the last thread with the filter has ended.
-fn serve(listener: &OwnedFd, until: Option<&UnixStream>, answer: &Answer) -> io::Result<()> {
+pub fn serve(listener: &OwnedFd, until: Option<&UnixStream>, answer: &Answer) -> io::Result<()> {
     let mut ready = vec![PollFd::new(listener, PollFlags::IN)];
     ready.extend(until.map(|socket| PollFd::new(socket, PollFlags::IN)));
     loop {
@@ -123,7 +123,7 @@ fn serve(listener: &OwnedFd, until: Option<&UnixStream>, answer: &Answer) -> io:
             return Ok(());
         }
         serve_call(listener, |held| {
-            Ok(Call::held(held).and_then(|call| answer(&Caller::new(held.pid), call)))
+            Ok(answer(&Caller::new(held.pid), Call::held(held)))
         })?;
     }
 }

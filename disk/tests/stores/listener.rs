@@ -99,3 +99,48 @@ fn a_pool_that_one_exploration_has_started_is_guarded_in_the_next_and_free_betwe
     assert_eq!(std::fs::read(real.path()).unwrap(), b"");
     write_in_pool().unwrap();
 }
+
+#[test]
+fn a_store_reaches_only_the_servers_and_processes_of_its_test() {
+    use std::os::unix::net::{UnixListener, UnixStream};
+    let dir = tempfile::tempdir().unwrap();
+    let [own, foreign] = ["own", "foreign"].map(|name| dir.path().join(name));
+    let _listener = UnixListener::bind(&own).unwrap();
+    explore(Explore::new(), || drop(UnixStream::connect(&own).unwrap())).assert();
+
+    // The server belongs to a process that is no descendant of this one. It ends with its input.
+    let server = UnixListener::bind(&foreign).unwrap();
+    let (input, _keeps_it_running) = io::pipe().unwrap();
+    let mut orphan = std::process::Command::new("sh");
+    orphan.args(["-c", "exec 3<&0; cat <&3 4>&2 2>&- >/dev/null & echo $!"]);
+    let output = orphan
+        .stdin(input)
+        .stderr(std::os::fd::OwnedFd::from(server))
+        .output()
+        .unwrap();
+    drop(orphan);
+    let connects = explore(Explore::new(), || drop(UnixStream::connect(&foreign)));
+    assert_vacuous(connects, "which it has not started");
+    let id = String::from_utf8(output.stdout).unwrap();
+    let is_signalled = || {
+        let mut kill = std::process::Command::new("sh");
+        kill.args(["-c", &format!("kill -0 {} 2>&-", id.trim())])
+            .status()
+            .unwrap()
+            .success()
+    };
+    assert!(is_signalled());
+    explore(Explore::new(), || assert!(!is_signalled())).assert();
+}
+
+#[test]
+#[allow(clippy::disallowed_methods, reason = "it tries to open real devices")]
+fn only_the_devices_that_keep_nothing_are_writable() {
+    let open = |path| move || drop(std::fs::File::options().write(true).open(path));
+    explore(Explore::new(), open("/dev/null")).assert();
+    explore(Explore::new(), open("/proc/self/comm")).assert();
+    // Neither exists, so nothing happens if the guard lets the call pass.
+    for path in ["/dev/afterimage-no-disk", "/proc/sys/afterimage-no-setting"] {
+        assert_vacuous(explore(Explore::new(), open(path)), path);
+    }
+}

@@ -77,7 +77,7 @@ fn a_record_without_a_checksum_gets_the_facts_and_no_verified_fix() {
 #[test]
 fn a_recovery_must_sync_what_a_killed_process_left() {
     let explore = |variant| {
-        Explore::new().run_with_recovery(
+        Explore::new().no_later_saves(true).run_with_recovery(
             |_, acks| super::workload(variant, acks),
             |_, acked, acks| {
                 let log = super::Log::open(variant)?;

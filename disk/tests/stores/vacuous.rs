@@ -325,3 +325,28 @@ fn a_workload_that_announces_and_deletes_is_not_vacuous() {
     explored.assert();
     assert!(!explored.to_string().contains("INCOMPLETE"), "{explored}");
 }
+
+#[test]
+fn a_check_that_only_reads_a_log() {
+    let explore = Explore::new().depth(1);
+    let write = |_, acks: &Acks<u8>| workload(Variant::NoRepair, acks);
+    let reads = |_, acked: &[u8]| verify(&Log::open(Variant::NoRepair)?, acked);
+    assert_vacuous(explore.run(write, reads), "a crash can tear the end of log");
+    let excused = explore.no_later_saves(true).run(write, reads);
+    assert!(
+        excused.failure.is_none() && excused.to_string().contains("`no_later_saves`"),
+        "{excused}"
+    );
+    let saves = |variant| {
+        move |_, acked: &[u8]| {
+            Log::open(variant)?.put(9)?;
+            verify(&Log::open(variant)?, &[acked, &[9]].concat())
+        }
+    };
+    assert!(
+        !failure(explore.run(write, saves(Variant::NoRepair)))
+            .what
+            .contains("vacuous")
+    );
+    explore.run(write, saves(Variant::Correct)).assert();
+}

@@ -76,7 +76,10 @@ fn destructors_of_a_crashed_host_do_not_reach_the_disk() {
             self.1.send(works).unwrap();
         }
     }
-    let (_mount, (sender, results)) = (mount("/sim"), std::sync::mpsc::channel());
+    let (_mount, (sender, results)) = (
+        mount("/sim").allow_unfired_faults(),
+        std::sync::mpsc::channel(),
+    );
     let mut sim = turmoil::Builder::new().build();
     let software = || {
         let task = |sender| async {
@@ -107,7 +110,7 @@ fn tokio_fs_needs_threads_to_be_allowed() {
         );
         steps(&mut sim).map(|()| disk.fs().cached_files())
     };
-    let mount = mount("/sim");
+    let mount = mount("/sim").allow_unfired_faults();
     write().unwrap_err();
     let escapes = mount.take_escapes();
     assert!(
@@ -142,4 +145,31 @@ fn tokio_fs_loses_the_same_writes_at_the_same_lines_each_time() {
     }
     assert!(!first.0.is_empty());
     (0..20).for_each(|_| assert_eq!(run(), first));
+}
+
+#[test]
+fn a_test_is_vacuous_unless_a_disk_is_read_after_a_crash() {
+    let test = |bounces: bool, reads: bool| {
+        let _mount = mount("/sim");
+        let mut sim = turmoil::Builder::new().build();
+        let software = move || async move {
+            if reads {
+                drop(std::fs::read("/sim/file"));
+            }
+            std::fs::write("/sim/file", "x")?;
+            std::future::pending().await
+        };
+        sim.host("a", HostDisk::new(1).host(software));
+        steps(&mut sim).unwrap();
+        if bounces {
+            sim.bounce("a");
+            steps(&mut sim).unwrap();
+        }
+    };
+    for (bounces, reads) in [(false, true), (true, false)] {
+        let panic = std::thread::spawn(move || test(bounces, reads)).join();
+        let message = panic.unwrap_err().downcast::<String>().unwrap();
+        assert!(message.starts_with("vacuous: no `HostDisk`"), "{message}");
+    }
+    test(true, true);
 }

@@ -16,6 +16,14 @@ use super::{lock, maps, node, route, sqlite, trap};
 /// How many different escapes a mount keeps.
 const ESCAPES_MAX: usize = 10;
 
+/// These keep nothing of what is written to them, or lead to an open file.
+#[rustfmt::skip] // A list.
+const DEVICES: &[&str] = &[
+    "/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom", "/dev/tty", "/dev/ptmx", "/dev/pts",
+    "/dev/stdin", "/dev/stdout", "/dev/stderr", "/dev/fd",
+];
+const KERNEL_SETTINGS: &[&str] = &["/proc/sys", "/proc/sysrq-trigger", "/proc/irq"];
+
 thread_local! {
     static OWN: Cell<Option<&'static MountState>> = const { Cell::new(None) };
 }
@@ -69,7 +77,7 @@ pub fn mount(dir: impl AsRef<Path>) -> Mount {
 /// # Panics
 ///
 /// When it is dropped, if a call escaped the simulation. So the test fails even if the caller
-/// ignored that call's error.
+/// ignored that call's error. It also panics if turmoil's hosts had disks, and no fault was tested on any.
 #[must_use = "the directory is simulated only until this is dropped: write `let _mount = ...`"]
 pub struct Mount(&'static MountState, PhantomData<*const ()>);
 
@@ -97,6 +105,14 @@ impl Mount {
         self
     }
 
+    /// Lets a test with turmoil pass although no host has met a disk fault, or has had its disk read after a
+    /// crash. The test then prints that.
+    #[cfg(feature = "turmoil")]
+    pub fn allow_unfired_faults(self) -> Self {
+        self.0.hosts.allow_unfired_faults();
+        self
+    }
+
     /// Removes and returns the reports of the calls that escaped, for a test that expects some.
     pub fn take_escapes(&self) -> Vec<String> {
         *lock(&self.0.escape_of_worker) = None;
@@ -116,6 +132,10 @@ impl Drop for Mount {
             ));
         }
         escapes.sort();
+        #[cfg(feature = "turmoil")]
+        if escapes.is_empty() && !thread::panicking() {
+            escapes.extend(self.0.hosts.blind_gap());
+        }
         match escapes.join("\n") {
             text if text.is_empty() => {}
             text if thread::panicking() => eprintln!("{text}"),
@@ -135,6 +155,8 @@ pub(super) struct MountState {
     escapes: Mutex<Vec<String>>,
     /// The first one. It fails all later runs, since it may not be known which run it concerns.
     escape_of_worker: Mutex<Option<String>>,
+    #[cfg(feature = "turmoil")]
+    pub hosts: super::turmoil::Coverage,
     next: OnceLock<&'static MountState>,
 }
 
@@ -173,10 +195,9 @@ impl MountState {
     }
 
     pub fn allows_real(&self, path: &Path) -> bool {
-        let is_virtual = ["/dev", "/proc", "/sys"]
-            .iter()
-            .any(|dir| path.starts_with(dir));
-        is_virtual && !path.starts_with("/dev/shm")
+        let is_among = |all: &[&str]| all.iter().any(|dir| path.starts_with(dir));
+        is_among(DEVICES)
+            || is_among(&["/proc"]) && !is_among(KERNEL_SETTINGS)
             || lock(&self.allowed).iter().any(|dir| path.starts_with(dir))
     }
 

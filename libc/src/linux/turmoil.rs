@@ -2,10 +2,12 @@
 //! start of a host has a tokio runtime of its own, and a crash shuts that down.
 
 use std::cell::RefCell;
+use std::io::ErrorKind;
 use std::rc::{Rc, Weak};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use afterimage_disk::__private::{Callers, FateRow, power_cut_with_rows};
-use afterimage_disk::disk::{CrashReport, Fates, OpRecord, Profile, SimFs};
+use afterimage_disk::disk::{CrashReport, Fates, OpKind, OpOutcome, OpRecord, Profile, SimFs};
 use afterimage_disk::lines::safe_for_logs;
 use afterimage_disk::rng::hash;
 use afterimage_disk::std_fs::Disk;
@@ -30,13 +32,15 @@ thread_local! {
 /// sim.host("db", HostDisk::new(seed).host(|| async { serve("/sim/db").await }));
 /// ```
 ///
-/// If the test panics, the disk prints what its last power cuts lost.
+/// If the test panics, the disk prints what its last power cuts lost. The mount fails a test in which no
+/// disk has met an I/O error, or was read after a crash: by its host, or through [`HostDisk::fs`].
 #[derive(Clone)]
 pub struct HostDisk(Rc<RefCell<Host>>);
 
 struct Host {
     seed: u64,
     fs: SimFs,
+    coverage: &'static Coverage,
     /// The latest process, and its runtime.
     process: Option<(Id, Disk)>,
     is_powered: bool,
@@ -63,16 +67,18 @@ impl HostDisk {
     /// The same, with the rules of one filesystem.
     #[track_caller]
     pub fn with_profile(seed: u64, profile: Profile) -> Self {
-        assert!(
-            mount::own().is_some_and(mount::MountState::is_active),
-            "no path leads to this disk: begin with `let _mount = afterimage_libc::mount(..)`"
+        let mount = mount::own().filter(|mount| mount.is_active());
+        let mount = mount.expect(
+            "no path leads to this disk: begin with `let _mount = afterimage_libc::mount(..)`",
         );
+        mount.hosts.has_disk.store(true, Relaxed);
         let fs = SimFs::with_profile(seed, profile);
         fs.record_ops(true);
         let host = Rc::new(RefCell::new(Host {
             seed,
             callers: Callers::of(&fs),
             fs,
+            coverage: &mount.hosts,
             process: None,
             is_powered: false,
             changes: Vec::new(),
@@ -108,7 +114,9 @@ impl HostDisk {
 
     /// The disk itself: to look at its files, to arm I/O errors, or to limit its space.
     pub fn fs(&self) -> SimFs {
-        self.0.borrow().fs.clone()
+        let host = self.0.borrow();
+        host.note_read();
+        host.fs.clone()
     }
 
     /// What each power cut so far kept and lost.
@@ -129,6 +137,28 @@ impl Host {
         self.process = Some((runtime, self.fs.boot().into()));
     }
 
+    /// A read tests something once a crash has met a disk with data.
+    fn note_read(&self) {
+        let is_test = !self.cuts.is_empty() && !self.changes.is_empty();
+        self.coverage.has_tested_fault.fetch_or(is_test, Relaxed);
+    }
+
+    /// The operations since the last power cut.
+    fn take_ops(&self) -> Vec<OpRecord> {
+        let ops = self.fs.take_ops();
+        let is_read = |op: &OpRecord| matches!(op.kind, OpKind::Read | OpKind::List);
+        // A missing file is an answer too.
+        let is_miss = |op: &OpRecord| op.outcome == OpOutcome::Refused(ErrorKind::NotFound);
+        if ops.iter().any(|op| is_read(op) || is_miss(op)) {
+            self.note_read();
+        }
+        let has_error = ops
+            .iter()
+            .any(|op| matches!(op.outcome, OpOutcome::Injected(_)));
+        self.coverage.has_tested_fault.fetch_or(has_error, Relaxed);
+        ops
+    }
+
     fn cut_power(&mut self) {
         if !std::mem::take(&mut self.is_powered) {
             return;
@@ -139,7 +169,7 @@ impl Host {
             return self.fs.kill();
         }
         let (first, nth) = (self.changes.len(), self.cuts.len() as u64 + 1);
-        let ops = self.fs.take_ops().into_iter();
+        let ops = self.take_ops().into_iter();
         self.changes.extend(ops.filter(|op| op.kind.mutates()));
         let fates = Fates::Random(hash(&[self.seed, nth]));
         let (report, rows) = power_cut_with_rows(&self.fs, &fates);
@@ -175,11 +205,48 @@ impl Drop for Host {
                 all.len()
             );
         }
+        self.take_ops();
         // `Sim` drops a host's software before its tasks.
         if self.is_powered {
             self.fs.kill();
             DEAD.set(self.process.take().map(|(_, disk)| disk));
         }
+    }
+}
+
+/// What the hosts of one mount have tested, in all of its simulations.
+#[derive(Default)]
+pub(super) struct Coverage {
+    has_disk: AtomicBool,
+    has_tested_fault: AtomicBool,
+    allows_unfired_faults: AtomicBool,
+}
+
+impl Coverage {
+    pub fn allow_unfired_faults(&self) {
+        self.allows_unfired_faults.store(true, Relaxed);
+    }
+
+    /// At the end of the mount: why the test could not have seen a loss.
+    pub fn blind_gap(&self) -> Option<String> {
+        const GAP: &str = "no `HostDisk` has met an I/O error, or was read after a crash";
+        // A simulation may outlive the mount.
+        let hosts =
+            HOSTS.with_borrow(|hosts| Vec::from_iter(hosts.iter().filter_map(Weak::upgrade)));
+        for host in hosts {
+            host.borrow().take_ops();
+        }
+        if !self.has_disk.load(Relaxed) || self.has_tested_fault.load(Relaxed) {
+            return None;
+        }
+        if self.allows_unfired_faults.load(Relaxed) {
+            println!("excused by `allow_unfired_faults`: {GAP}");
+            return None;
+        }
+        Some(format!(
+            "vacuous: {GAP}, so no loss could have been seen. `bounce` a host that has saved data, and let it \
+             read that data. For a test without faults, set `Mount::allow_unfired_faults`"
+        ))
     }
 }
 

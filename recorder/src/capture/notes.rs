@@ -60,6 +60,8 @@ notes! {
     Hidden = "not seen: which files a process has changed that hides its memory, as after a change of \
         user or when its program is not readable",
     TempFile = "the program has the temporary file ",
+    Foreign = "not seen: which files a 32-bit program has changed outside of the recorded directory",
+    Survivors = "some processes of the program had not ended 3 s after its exit, and were killed",
 }
 
 impl Note {
@@ -77,10 +79,11 @@ impl Note {
         use Note::*;
         match self {
             LateOutput | LateMap | LargeMap | UnknownRange | OrderedBatch | Original
-            | CrossDevice | Uncollected | UnseenCompletion | Elsewhere | Hidden => true,
+            | CrossDevice | Uncollected | UnseenCompletion | Elsewhere | Hidden | Foreign => true,
             Ptrace | OnlyLibcSyncs | UnseenSyncs | NameNotUtf8 | TargetNotUtf8 | Device
             | LinkToSpecial | Whiteout | ExtendedAttribute | Outside | IoUring | Libaio
-            | NoData | Tmpdir | NeedsTerminal | NoTerminal | Home | RealHome | TempFile => false,
+            | NoData | Tmpdir | NeedsTerminal | NoTerminal | Home | RealHome | TempFile
+            | Survivors => false,
         }
     }
 
@@ -91,6 +94,7 @@ impl Note {
             LateMap | UnknownRange => "use --recorder ptrace",
             LargeMap => "use --recorder fuse",
             Hidden => "make the program readable, or run the test with CAP_SYS_PTRACE",
+            Foreign => "use a 64-bit build, or accept that with --no-sandbox",
             OrderedBatch | Uncollected | UnseenCompletion => {
                 "use --recorder ptrace, which makes the program fall back to ordinary calls"
             }
@@ -102,7 +106,7 @@ impl Note {
     pub fn is_routine(self) -> bool {
         matches!(
             self,
-            Note::Ptrace | Note::ExtendedAttribute | Note::Home | Note::IoUring
+            Note::Ptrace | Note::ExtendedAttribute | Note::Home | Note::IoUring | Note::Survivors
         )
     }
 }

@@ -56,14 +56,14 @@ impl<'a> Checker<'a> {
         recording: &'a Recording,
         budget: &'a Budget<'a>,
     ) -> Result<Self, Trouble> {
-        let executor = |method| Executor::new(method, explore, checking, recording, budget);
         let oracle: Arc<dyn Oracle<'a>> = match expected {
             None => Arc::new(WrittenCheck {
                 check: &explore.check,
-                executor: executor(Method::Check(&explore.check, recording))?,
+                executor: Executor::of_check(&explore.check, explore, checking, recording, budget)?,
             }),
             Some(Expected::Observed(observer)) => {
-                let executor = executor(Method::Observe(observer.clone()))?;
+                let method = Method::Observe(observer.clone());
+                let executor = Executor::new(method, explore, checking, recording, budget)?;
                 Arc::new(Observing::new(observer, executor))
             }
             Some(Expected::OldOrNew(rules)) => rules,

@@ -36,11 +36,13 @@ pub struct Checking {
     pub(crate) later_saves: LaterSaves,
 }
 
-/// Whether the saves after a crash are tested. [`Comparison::Observe`] runs the program again for that.
+/// Whether the saves after a crash are tested. The program is run again for that.
 #[derive(Debug, Clone, Default)]
 pub(crate) enum LaterSaves {
     #[default]
     Off,
+    /// The program is that of a stranger's recording, and must not run.
+    Untrusted,
     /// With the program and its arguments.
     Of(Vec<OsString>),
 }

@@ -3,12 +3,16 @@
 
 mod trial;
 
+use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError, RwLock};
+use std::time::Duration;
 
 use afterimage_disk::disk::SimFs;
 
+use super::changed::Stamps;
 use super::jobs::{JobRecorder, Jobs};
 use super::observe::Observation;
 use super::oracle::{Caveats, Halt, unless_halted};
@@ -16,7 +20,7 @@ use super::runner::Method;
 use super::state_dir::StateDir;
 use super::states::{Slot, StateFiles};
 use super::verdicts::Verdicts;
-use super::{Budget, Check, CheckRunner, Checking, Explore, LockAge, Trouble, View};
+use super::{Budget, Check, CheckRunner, Checking, Explore, LockAge, ProgramRun, Trouble, View};
 use crate::lock;
 use crate::recording::Recording;
 use crate::sandbox::Refusal;
@@ -47,6 +51,21 @@ pub(crate) struct Executor<'a> {
     refused: OnceLock<(&'static str, Refusal)>,
 }
 
+/// What a check has done with one state. The paths are relative.
+pub(crate) struct Uses {
+    pub has_passed: bool,
+    /// All paths, if the opened files are not known.
+    pub read: BTreeSet<String>,
+    pub changed: BTreeSet<String>,
+}
+
+/// The result of [`Executor::restart`].
+pub(crate) struct Restarted {
+    pub run: ProgramRun,
+    pub changed: BTreeSet<String>,
+    pub refusal: Option<Refusal>,
+}
+
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Cache {
     Use,
@@ -60,6 +79,17 @@ enum Company {
 }
 
 impl<'a> Executor<'a> {
+    pub fn of_check(
+        check: &'a Check,
+        explore: &'a Explore,
+        checking: &'a Checking,
+        recording: &'a Recording,
+        budget: &'a Budget<'a>,
+    ) -> Result<Self, Trouble> {
+        let method = Method::Check(check, recording);
+        Executor::new(method, explore, checking, recording, budget)
+    }
+
     pub(super) fn new(
         method: Method<'a>,
         explore: &'a Explore,
@@ -133,29 +163,45 @@ impl<'a> Executor<'a> {
         Ok(seen.verdict.is_ok())
     }
 
-    /// The check's message, if it fails on the files of a kill only beside the temporary files.
-    pub fn failure_by_temp_files(
-        &self,
-        disk: &SimFs,
-        acknowledged: usize,
-        kill: &Kill,
-    ) -> Result<Option<String>, Trouble> {
+    /// Runs the check once, to see what it does with the files.
+    pub fn uses(&self, disk: &SimFs, acknowledged: usize) -> Result<Uses, Trouble> {
+        let limit = self.explore.check_limit.min(self.explore.time / 4);
         let entries = tmpdir::visible_entries(disk);
-        let limit = self.explore.check_limit;
-        let run = |kill| {
-            self.with_slot(|slot| {
-                slot.runner.follow_kill(kill, LockAge::AfterReboot);
-                let result = self.files.run(slot, disk, &entries, acknowledged, limit);
-                slot.runner.follow_kill(None, LockAge::AfterReboot);
-                Ok(result?.0.verdict)
+        self.with_slot(|slot| {
+            let dir = self.files.write(slot, disk, &entries)?;
+            let before = Stamps::of(&dir);
+            let (seen, opened) =
+                (self.files).run_written(slot, &dir, &entries, acknowledged, limit)?;
+            let is_opened = |id| opened.as_ref().is_none_or(|ids| ids.contains(&id));
+            let read = entries.iter().filter(|entry| is_opened(entry.id));
+            Ok(Uses {
+                has_passed: seen.verdict.is_ok(),
+                read: read.map(|entry| entry.path.clone()).collect(),
+                changed: before.changed_in(&dir),
             })
-        };
-        if !self.budget.has_time() || run(Some(kill))?.is_ok() || run(None)?.is_err() {
-            return Ok(None);
-        }
-        let known = &self.explore.known;
-        let message = run(Some(kill))?.err().map(|failure| failure.message);
-        Ok(message.filter(|message| !known.iter().any(|text| message.contains(text))))
+        })
+    }
+
+    /// Runs the tested program on the files of a kill, and beside its temporary files if it is given.
+    pub fn restart(
+        &self,
+        program: &[OsString],
+        recording: &Recording,
+        disk: &SimFs,
+        kill: Option<&Kill>,
+        limit: Duration,
+    ) -> Result<Restarted, Trouble> {
+        // A job of its own, because a sandbox keeps its refusals.
+        let mut slot = self.new_slot()?;
+        let dir = self.files.write(&mut slot, disk, &disk.entries())?;
+        let before = Stamps::of(&dir);
+        slot.runner.follow_kill(kill, LockAge::AfterReboot);
+        let output = slot.runner.output_file().map_err(Trouble::Play)?;
+        Ok(Restarted {
+            run: (slot.runner).program(program, recording, &dir, &output, limit)?,
+            changed: before.changed_in(&dir),
+            refusal: slot.runner.sandbox().and_then(|sandbox| sandbox.refusal()),
+        })
     }
 
     /// After the search: whether the verdicts do not seem to depend on the files.

@@ -1,21 +1,28 @@
-//! Shows a written check files that lack acknowledged data, to learn whether it would notice a loss. It
-//! also gets the temporary files that a kill leaves, which no crash state has.
+//! Shows a written check files that lack acknowledged data, to learn whether it would notice a loss.
 //!
 //! A check that works rejects the initial files once a save is acknowledged, and the files of that
 //! first save once another is. Several lines are tried, because the program may delete what it has saved.
 
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+
 use afterimage_disk::disk::{Kind, Profile, SimFs};
+use afterimage_disk::fs::{FileExt, Fs};
+use afterimage_disk::recording::finished;
 
 use super::Trouble;
 use super::executor::Executor;
 use super::observe::kind_of;
 use crate::omission::Omission;
-use crate::originals::named;
 use crate::recording::{Player, Recording, prepare};
-use crate::{temp_files, tmpdir};
+use crate::tmpdir;
 
 /// The check is tried after so many of the first printed lines, and of the last ones.
 const PROBED_LINES_MAX: usize = 8;
+/// A last line with one of these words need not stand for data.
+const CLOSING_WORDS: &str = "bye close closed complete completed done end exit exiting finished ok shutdown stopped success";
+const GARBLED_LEN: usize = 4096;
 
 /// The gap, if the check accepts the loss of all saves, or of all but the first.
 pub(super) fn ignored_lines(
@@ -24,7 +31,7 @@ pub(super) fn ignored_lines(
 ) -> Result<Option<Omission>, Trouble> {
     let lines = Vec::from_iter(recording.printed());
     if lines.is_empty() {
-        return Ok(None);
+        return ignored_damage(executor, recording);
     }
     // Without a crash, all profiles show the same files.
     let disk = prepare(recording, Profile::EXT4_ORDERED).map_err(Trouble::Play)?;
@@ -53,7 +60,8 @@ pub(super) fn ignored_lines(
             }
             (Some(first), true) => {
                 // A last line such as `done` stands for no data, even if it follows a checkpoint.
-                let is_farewell = printed == lines.len() && kind_of(line) != kind_of(first);
+                let is_farewell =
+                    printed == lines.len() && is_closing(line) && kind_of(line) != kind_of(first);
                 if has_changed && !is_farewell {
                     gap = Some(Omission::IgnoresLaterAcknowledgements);
                 }
@@ -64,26 +72,57 @@ pub(super) fn ignored_lines(
     Ok(gap)
 }
 
-/// The gap, if the check fails when it finds the temporary files of a kill.
-pub(super) fn stale_temp_files(
+fn is_closing(line: &str) -> bool {
+    let mut words = line.split(|letter: char| !letter.is_alphabetic());
+    words.any(|word| {
+        CLOSING_WORDS
+            .split(' ')
+            .any(|closing| word.eq_ignore_ascii_case(closing))
+    })
+}
+
+/// The gap, if the check of a silent program accepts each kind of damage to all that it has saved.
+fn ignored_damage(
     executor: &Executor<'_>,
     recording: &Recording,
 ) -> Result<Option<Omission>, Trouble> {
-    let kills = temp_files::kills(recording).into_iter();
-    for kill in kills.filter(|kill| !kill.files.is_empty()) {
-        let disk = prepare(recording, Profile::EXT4_ORDERED).map_err(Trouble::Play)?;
-        let mut player = Player::new(recording, &disk).map_err(Trouble::Play)?;
-        for event in 0..kill.at {
-            player.play_event(event).map_err(Trouble::Play)?;
-        }
-        let events = recording.events[..kill.at].iter();
-        let printed = events.filter(|event| event.op.is_print()).count();
-        if let Some(message) = executor.failure_by_temp_files(&disk, printed, &kill)? {
-            let names = named(kill.names.iter());
-            return Ok(Some(Omission::FailsBesideTempFiles { names, message }));
+    let initial = prepare(recording, Profile::EXT4_ORDERED).map_err(Trouble::Play)?;
+    let initial = BTreeMap::from_iter(contents(&initial));
+    let end = finished(recording, Profile::EXT4_ORDERED).map_err(Trouble::Play)?;
+    let mut saved = contents(&end);
+    saved.retain(|(path, kind)| {
+        matches!(kind, Kind::File { len: 1.., .. }) && initial.get(path) != Some(kind)
+    });
+    if saved.is_empty() {
+        return Ok(None);
+    }
+    for damage in [Damage::Garbled, Damage::Empty] {
+        let disk = end.fork();
+        let fs = disk.boot();
+        let damaged = saved
+            .iter()
+            .try_for_each(|(path, _)| damage.apply(&*fs, path.as_ref()));
+        damaged.map_err(Trouble::Play)?;
+        if !executor.accepts(&disk, /* acknowledged */ 0)? {
+            return Ok(None);
         }
     }
-    Ok(None)
+    Ok(Some(Omission::AcceptsAnything))
+}
+
+#[derive(Clone, Copy)]
+enum Damage {
+    Garbled,
+    Empty,
+}
+
+impl Damage {
+    fn apply(self, fs: &dyn Fs, path: &Path) -> io::Result<()> {
+        match self {
+            Damage::Garbled => fs.open(path)?.write_all_at(&[b'?'; GARBLED_LEN], 0),
+            Damage::Empty => fs.open(path)?.set_len(0),
+        }
+    }
 }
 
 fn contents(disk: &SimFs) -> Vec<(String, Kind)> {

@@ -254,7 +254,7 @@ impl<'a> CheckRunner<'a> {
         self.job.sandbox.as_ref()
     }
 
-    fn output_file(&self) -> io::Result<File> {
+    pub(super) fn output_file(&self) -> io::Result<File> {
         let sandbox = self.sandbox();
         sandbox.map_or_else(tempfile::tempfile, |sandbox| sandbox.output_file())
     }

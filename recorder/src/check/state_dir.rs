@@ -62,8 +62,6 @@ pub(super) struct Touched {
     pub opened: Option<Vec<u64>>,
     /// Whether it used any watched file or directory.
     pub anything: bool,
-    /// Whether it wrote, replaced or removed a file. A new one counts if the directories were watched.
-    pub has_changed: bool,
 }
 
 impl StateDir {
@@ -159,15 +157,12 @@ impl StateDir {
     /// To be called after the check. `None` if that is not known.
     pub fn touched(&mut self) -> Option<Touched> {
         let anything = self.collect_events()?;
-        let mut uses = self.watch.as_mut()?.uses()?.values();
-        let has_changed = uses.any(|uses| uses.modified || uses.altered);
         let files = self.files.iter();
         let opened = files.filter(|(_, file)| file.uses.opened || file.is_known);
         let opened = opened.map(|(id, _)| *id).collect();
         Some(Touched {
             opened: self.are_all_watched.then_some(opened),
             anything,
-            has_changed,
         })
     }
 

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -15,9 +14,8 @@ use tempfile::TempDir;
 
 use super::observe::Observation;
 use super::stale_locks::{LockAge, Locks};
-use super::state_dir::{StateDir, Touched};
+use super::state_dir::StateDir;
 use super::{CheckRunner, Trouble};
-use crate::lock;
 use crate::recording::{Recording, Rights};
 use crate::scratch::access::{Right, admit};
 use crate::scratch::{ScratchDir, mode_for_copies};
@@ -35,8 +33,6 @@ pub(crate) struct StateFiles<'a> {
     pub(super) has_opened: AtomicBool,
     /// Whether the check has failed, has used a directory, or may have done so unobserved.
     pub(super) may_use_files: AtomicBool,
-    /// The paths that the check may have opened. `None` once it may have changed a file.
-    only_read: Mutex<Option<BTreeSet<String>>>,
 }
 
 /// The resources for checking one state at a time.
@@ -65,29 +61,7 @@ impl<'a> StateFiles<'a> {
             states: AtomicU64::new(0),
             has_opened: AtomicBool::new(false),
             may_use_files: AtomicBool::new(false),
-            only_read: Mutex::new(Some(BTreeSet::new())),
         })
-    }
-
-    /// The paths that the check may have opened, if it has changed no file in any state.
-    pub fn only_read(&self) -> Option<BTreeSet<String>> {
-        lock(&self.only_read).clone()
-    }
-
-    fn note_reads(&self, entries: &[Entry], touched: Option<&Touched>) {
-        let mut only_read = lock(&self.only_read);
-        only_read.take_if(|_| touched.is_none_or(|touched| touched.has_changed));
-        let Some(paths) = &mut *only_read else {
-            return;
-        };
-        let opened = touched.and_then(|touched| touched.opened.as_ref());
-        for entry in entries {
-            if opened.is_none_or(|ids| ids.binary_search(&entry.id).is_ok())
-                && !paths.contains(&entry.path)
-            {
-                paths.insert(entry.path.clone());
-            }
-        }
     }
 
     fn cannot_write(&self, source: io::Error) -> Trouble {
@@ -142,12 +116,23 @@ impl<'a> StateFiles<'a> {
         limit: Duration,
     ) -> Result<(Observation, Option<Vec<u64>>), Trouble> {
         let dir = self.write(slot, disk, entries)?;
+        self.run_written(slot, &dir, entries, acknowledged, limit)
+    }
+
+    /// The same for the state that was just written to `dir`.
+    pub(super) fn run_written(
+        &self,
+        slot: &mut Slot<'_>,
+        dir: &Path,
+        entries: &[Entry],
+        acknowledged: usize,
+        limit: Duration,
+    ) -> Result<(Observation, Option<Vec<u64>>), Trouble> {
         // Directories are watched only until it is clear that the check uses them.
         let are_dirs_watched =
             !self.may_use_files.load(Ordering::Relaxed) && slot.files.watch_directories(entries);
-        let seen = self.run_in(&dir, &mut slot.runner, acknowledged, limit)?;
+        let seen = self.run_in(dir, &mut slot.runner, acknowledged, limit)?;
         let touched = slot.files.touched();
-        self.note_reads(entries, touched.as_ref());
         // What the check has mounted on a file or directory would move along with it.
         let supervisor = slot.runner.job.supervisor.as_ref();
         if supervisor.is_some_and(|supervisor| supervisor.have_mounts_changed()) {

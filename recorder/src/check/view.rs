@@ -55,6 +55,29 @@ impl View {
         }
     }
 
+    /// Whether the output differs from the other only in numbers, none of which is smaller. A restart that
+    /// skips an ID looks like that.
+    pub fn counts_further_than(&self, other: &View) -> bool {
+        let (Some(ours), Some(theirs)) = (self.text(), other.text()) else {
+            return false;
+        };
+        let is_digit = |letter: char| letter.is_ascii_digit();
+        let numbers = |text: &str| {
+            let runs = text.split(|letter| !is_digit(letter));
+            Vec::from_iter(
+                runs.filter(|run| !run.is_empty())
+                    .map(|run| (run.len(), run.to_owned())),
+            )
+        };
+        let (our_numbers, their_numbers) = (numbers(&ours), numbers(&theirs));
+        ours.replace(is_digit, "") == theirs.replace(is_digit, "")
+            && our_numbers.len() == their_numbers.len()
+            && our_numbers
+                .iter()
+                .zip(&their_numbers)
+                .all(|(ours, theirs)| ours >= theirs)
+    }
+
     pub fn has_data_of(&self, other: &View) -> bool {
         match (self, other) {
             (View::Observed(one), View::Observed(other)) => one == other,

@@ -19,8 +19,6 @@ pub(super) struct Uses {
     pub opened: bool,
     /// It may have other bytes now.
     pub written: bool,
-    /// It was certainly written or truncated. For a directory: a file in it was.
-    pub modified: bool,
     /// It may have other attributes or names, or is gone.
     pub altered: bool,
 }
@@ -85,7 +83,6 @@ impl Watch {
                 let uses = self.uses.entry(watch).or_default();
                 uses.opened |= what.contains(ReadFlags::OPEN);
                 uses.written |= what.intersects(ReadFlags::MODIFY | ReadFlags::CLOSE_WRITE);
-                uses.modified |= what.contains(ReadFlags::MODIFY);
                 uses.altered |= what.intersects(ReadFlags::ATTRIB | ReadFlags::MOVE_SELF);
             }
         }

@@ -5,7 +5,7 @@ use afterimage_disk::explain::Finding;
 
 use super::executor::{Cache, Executor};
 use super::oracle::{Attempt, Caveats, Halt, Oracle};
-use super::probe::{ignored_lines, stale_temp_files};
+use super::probe::ignored_lines;
 use super::{Check, Trouble, Verdict};
 use crate::omission::Omission;
 use crate::recording::Recording;
@@ -37,15 +37,9 @@ impl<'a> Oracle<'a> for WrittenCheck<'a> {
     }
 
     fn probe(&self, recording: &Recording) -> Result<Option<Omission>, Trouble> {
-        if !matches!(self.check, Check::Restart(_))
-            && let Some(gap) = ignored_lines(&self.executor, recording)?
-        {
-            return Ok(Some(gap));
-        }
         match self.check {
-            Check::Command(_) | Check::Restart(_) => stale_temp_files(&self.executor, recording),
-            // These outlive a state, and keep their own temporary files.
-            Check::Server(_) | Check::Function(_) => Ok(None),
+            Check::Restart(_) => Ok(None),
+            _ => ignored_lines(&self.executor, recording),
         }
     }
 

@@ -31,7 +31,9 @@ pub(super) enum Outcome {
     /// Nothing is missing, but the run has saved data that was there already.
     SavedAgain,
     Harmed(Box<Harmed>),
-    /// No loss is proved, but the run saves other data than its controls.
+    /// No loss is proved, but the run saves other data than a control that always saves the same.
+    Differs,
+    /// The run has no control, skips an ID, or has a loss that does not recur.
     Unlike,
     /// There is no save to compare.
     Idle,
@@ -308,6 +310,7 @@ impl<'a> Judge<'a, '_> {
             )));
         }
         let mut is_unlike = false;
+        let mut only_skips_ids = true;
         for (ending, ours, theirs) in comparable(rerun, &control) {
             if ours.includes(theirs) {
                 continue;
@@ -327,9 +330,13 @@ impl<'a> Judge<'a, '_> {
                 again.is_none_or(|again| !again.end.view.has_data_of(&theirs.end.view));
             let has_lost_nothing = is_varying && ours.claims_as_much_as(theirs);
             is_unlike |= !has_lost_nothing && !self.explore.integrity;
+            only_skips_ids &=
+                has_lost_nothing || ours.end.view.counts_further_than(&theirs.end.view);
         }
-        Ok(Comparison::Decided(if is_unlike {
+        Ok(Comparison::Decided(if is_unlike && only_skips_ids {
             Outcome::Unlike
+        } else if is_unlike {
+            Outcome::Differs
         } else if self.saves_old_data(control.at_exit())? && self.is_about_data(state)? {
             Outcome::SavedAgain
         } else if !control.saves.values().any(Saves::changes_data) {

@@ -17,7 +17,7 @@ use crate::faults::{Moment, moment, moments};
 use crate::recording::{Op, Recording};
 use crate::temp_files::{self, Kill};
 
-pub(super) const SECTOR: u64 = 512;
+const SECTOR: u64 = 512;
 const PAGE: u64 = 4096;
 /// At most this many kinds of operation are interrupted.
 const KINDS_MAX: usize = 48;
@@ -333,15 +333,6 @@ impl Sampler<'_> {
             LastEvent::Other
         }
     }
-}
-
-/// Whether a power cut can leave a part of what this event writes.
-pub(super) fn can_tear(recording: &Recording, profile: Profile, event: usize) -> io::Result<bool> {
-    let before = moment(recording, profile, event)?;
-    let after = moment(recording, profile, event + 1)?;
-    let untorn = [files_of(&before.disk), files_of(&after.disk)];
-    let mut crashes = tears(&after, profile).into_iter();
-    Ok(crashes.any(|(_, crash)| !untorn.contains(&files_of(&after.after(&crash)))))
 }
 
 /// The crashes at this moment that keep everything but a part of the last operation.

@@ -230,7 +230,10 @@ impl Dir<'_> {
             });
             started.transpose().map(|started| listener = started)
         });
-        let end = running.map_err(cannot_start(name))?.wait(stop)?;
+        let note_survivors = || self.with_tree(|tree| tree.log.note(Note::Survivors));
+        let end = running
+            .map_err(cannot_start(name))?
+            .wait(stop, note_survivors)?;
         Ok((end, listener.map_or(Ok(false), |mut it| it.end())?))
     }
 
@@ -309,7 +312,8 @@ pub fn traced(
         tracing.iter().for_each(trace::Tracing::tick);
         stop()
     };
-    let end = running.map(|running| running.wait(&tick));
+    let note_survivors = || dir.with_tree(|tree| tree.log.note(Note::Survivors));
+    let end = running.map(|running| running.wait(&tick, note_survivors));
     // The tracer's error comes first: it may have killed the program.
     tracing.map_or(Ok(()), trace::Tracing::end)?;
     Ok(end.map_err(cannot_start(name))??)

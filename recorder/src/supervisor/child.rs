@@ -209,7 +209,10 @@ impl Inner<'_> {
         // The search must see the end of a pipe when the check closes it.
         drop(streams);
         let closed = set_streams([&self.null; 3]);
-        closed.and(check.map(|check| self.reaper.supervise(check)))
+        closed.and(check.map(|check| {
+            self.reaper
+                .supervise(check, /* grace */ std::time::Duration::ZERO)
+        }))
     }
 }
 

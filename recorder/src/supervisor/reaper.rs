@@ -8,15 +8,17 @@ use std::io::{self, PipeWriter, Write};
 use std::mem::{MaybeUninit, zeroed};
 use std::os::fd::{AsFd, FromRawFd, OwnedFd};
 use std::os::unix::net::UnixStream;
+use std::time::Duration;
 
 use afterimage_syscalls::sys::kill_unheld;
-use rustix::event::{PollFd, PollFlags, poll};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{Mode, OFlags, RawDir, open, openat};
 use rustix::net::{SendFlags, send};
 use rustix::process::{Pid, WaitOptions, getpid, wait};
 
-use super::Reply;
+use super::{HAS_SURVIVORS, Reply};
 use crate::sys::checked;
+use crate::sys::now;
 
 pub struct Reaper<'a> {
     socket: &'a UnixStream,
@@ -50,27 +52,42 @@ impl<'a> Reaper<'a> {
         }
     }
 
-    /// Waits for a child, and kills what it leaves. Returns its wait status; that of a kill if the
-    /// other end of the socket has ended, or asks to stop it.
-    pub fn supervise(&self, command: c_int) -> i32 {
-        let status = 'ended: loop {
+    /// Waits for a child, and for at most `grace` for the processes that it leaves. Then it kills those.
+    /// Returns the child's wait status; that of a kill if the other end of the socket has ended, or asks to
+    /// stop it.
+    pub fn supervise(&self, command: c_int, grace: Duration) -> i32 {
+        let mut ended = None;
+        let status = loop {
             // Reap other children at once, too: a command that waits until a daemon's pid is gone
             // must not find a zombie.
-            while let Ok(Some((child, status))) = wait(WaitOptions::NOHANG) {
-                if child.as_raw_pid() == command {
-                    break 'ended status.as_raw();
+            let has_children = loop {
+                match wait(WaitOptions::NOHANG) {
+                    Ok(Some((child, status))) if child.as_raw_pid() == command => {
+                        ended = Some((status.as_raw(), now() + grace));
+                    }
+                    Ok(Some(_)) => (),
+                    still_running => break still_running.is_ok(),
                 }
+            };
+            let left = ended.map(|(_, deadline)| deadline.saturating_duration_since(now()));
+            match ended {
+                Some((status, _)) if !has_children => break status,
+                Some((status, _)) if left == Some(Duration::ZERO) => break status | HAS_SURVIVORS,
+                _ => (),
             }
             let mut ready = [
                 PollFd::new(&self.signals, PollFlags::IN),
                 PollFd::new(self.socket, PollFlags::IN),
             ];
+            let timeout = left.and_then(|left| Timespec::try_from(left).ok());
             // If the wait is interrupted, the loop starts again.
-            let _ = poll(&mut ready, None);
+            let _ = poll(&mut ready, timeout.as_ref());
             if !ready[1].revents().is_empty() {
                 // All at once, so that no process of a pipeline reacts to the end of another.
-                // The child is not reaped, so a group of this number is its own.
-                let _ = kill_unheld(-command, libc::SIGKILL);
+                // While the child is not reaped, a group of this number is its own.
+                if ended.is_none() {
+                    let _ = kill_unheld(-command, libc::SIGKILL);
+                }
                 break libc::SIGKILL;
             }
             self.forward_signals();

@@ -7,7 +7,7 @@ use afterimage_disk::explain::Progress;
 use afterimage_disk::shard::Shard;
 
 use super::Test;
-use crate::check::Check;
+use crate::check::{Check, LaterSaves};
 use crate::error::TestError;
 use crate::explore::search_from;
 use crate::faults::FaultSearch;
@@ -52,6 +52,14 @@ impl<'a> Runner<'a> {
     /// The user has not asked for the test's [`Test::old_or_new`].
     pub fn imply_old_or_new(mut self) -> Self {
         self.test.checking.is_implied = true;
+        self
+    }
+
+    /// The test's program comes from a recording that the user has not trusted, and must not run.
+    pub fn distrust_program(mut self) -> Self {
+        if let later_saves @ LaterSaves::Of(_) = &mut self.test.checking.later_saves {
+            *later_saves = LaterSaves::Untrusted;
+        }
         self
     }
 

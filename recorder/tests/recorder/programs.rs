@@ -338,6 +338,7 @@ fn a_sampled_test_passes_unless_it_requires_to_be_complete() {
     let script = "for file in a a b; do head -c 4K /dev/zero >> $file; done";
     let test = Test::new(["sh", "-c", script])
         .limits(limits)
+        .integrity()
         .check_command("ls");
     let (passed, output) = test.run().unwrap();
     assert!(passed && output.starts_with("INCOMPLETE: "), "{output}");
@@ -362,7 +363,7 @@ fn a_closure_changes_no_real_file() {
     let test = |write: fn(&Path)| {
         std::fs::write(&index, "real").unwrap();
         let index = index.clone();
-        Test::new(["sh", "-c", "echo 1 > a"]).check(move |dir, _| {
+        Test::new(["touch", "a"]).check(move |dir, _| {
             std::fs::write(dir.join("recovered"), "").unwrap();
             tempfile::NamedTempFile::new().unwrap();
             std::fs::read_dir(dir).unwrap();
@@ -394,7 +395,7 @@ fn a_thread_pool_that_a_closure_has_started_is_free_afterwards() {
     require!(recorder());
     let (jobs, queue) = std::sync::mpsc::channel::<Box<dyn FnOnce() + Send>>();
     let queue = Mutex::new(Some(queue));
-    let test = Test::new(["sh", "-c", "echo 1 > a"]).check(move |dir, _| {
+    let test = Test::new(["touch", "a"]).check(move |dir, _| {
         if let Some(queue) = queue.lock().unwrap().take() {
             let pool = move || queue.into_iter().for_each(|job| job());
             std::thread::Builder::new().spawn(pool).unwrap();
@@ -464,7 +465,7 @@ fn a_thread_pool_that_a_closure_has_started_is_confined_in_later_closures() {
     for is_real in [false, true] {
         let (jobs, queue) = std::sync::mpsc::channel::<Box<dyn FnOnce() + Send>>();
         let (queue, path) = (Mutex::new(Some(queue)), real.path().to_owned());
-        let test = Test::new(["sh", "-c", "echo 1 > a"]).check(move |dir, _| {
+        let test = Test::new(["touch", "a"]).check(move |dir, _| {
             std::fs::read_dir(dir).unwrap();
             if let Some(queue) = queue.lock().unwrap().take() {
                 let pool = move || queue.into_iter().for_each(|job| job());

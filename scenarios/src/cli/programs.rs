@@ -91,8 +91,7 @@ pub struct ExploreArgs {
     #[command(flatten)]
     pub storage: StorageArgs,
     /// Trust a recording that you did not make on this machine: run your check on its files. Its
-    /// stored command runs too: without a check, with --faults, and with --observe unless you pass
-    /// --no-later-saves
+    /// stored command runs too: without a check, with --faults, and unless you pass --no-later-saves
     #[arg(long)]
     pub trust_recording: bool,
     /// Open the workloads' store with `Store::open`, and not as a cluster's member does
@@ -184,7 +183,7 @@ pub struct SearchArgs {
     pub rule: super::OldOrNewArgs,
     #[command(flatten)]
     pub io: super::FaultArgs,
-    /// Do not test what is saved after a crash: --observe does not run the program again, and a check
+    /// Do not test what is saved after a crash: the program is not run again, and a check
     /// of a log need not save
     #[arg(long)]
     pub no_later_saves: bool,

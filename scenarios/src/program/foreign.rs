@@ -56,7 +56,7 @@ fn stored_command_in_words(recording: &Recording, args: &ExploreArgs) -> Option<
     let checks = &args.checks;
     let purpose = if args.search.io.faults.is_some() {
         "for --faults"
-    } else if checks.compare.observe.is_some() && !args.search.no_later_saves {
+    } else if check_in_words(checks).is_some() && !args.search.no_later_saves {
         "unless you pass --no-later-saves"
     } else if !checks.has_check() && !recording.has_copies() {
         "in place of a check"

@@ -125,7 +125,9 @@ pub fn explore(file: &Path, args: &ExploreArgs) -> Result<Status, Error> {
     let rule = is_old_or_new.then_some(&args.search.rule);
     let mut options = Definition::of_checks(&args.checks).with_rule(rule);
     let earlier = ResumeFile::given(&args.search, &mut options)?;
-    let runner = settings::runner(test, &args.checks, options.rule.as_ref(), &args.search);
+    let is_trusted = args.trust_recording || crate::trust::is_own_recording(file);
+    let runner = settings::runner(test, &args.checks, options.rule.as_ref(), &args.search)
+        .when(!is_trusted, Runner::distrust_program);
     let reporter = Reporter {
         recording: &recording,
         args: &args.search,

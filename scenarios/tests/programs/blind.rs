@@ -93,12 +93,16 @@ fn a_check_must_miss_more_than_the_first_save() {
         assert_sees(&shell, "--check ./exists --integrity", "./program");
         shell.test(&format!("{QUICK} --check ./counts"), "./program", 1);
     }
+    write("save 1; echo saved alice; echo 2 > g; echo saved bob");
+    assert_blind(&shell, "--check ./exists", "./program", "the first save");
     write("save 1; echo saved 1; save 2; echo saved 2");
     assert_sees(&shell, "--check ./counts", "./program");
     for no_data in ["touch closed; echo done", "save 1; echo saved 1"] {
         write(&format!("save 1; echo saved 1; {no_data}"));
         assert_sees(&shell, "--check ./exists", "./program");
     }
+    write("save 1; echo ok, saved 1; touch closed; echo done");
+    assert_sees(&shell, "--check ./exists", "./program");
 }
 
 #[test]
@@ -351,6 +355,11 @@ fn a_check_of_a_log_that_a_crash_can_tear_must_save() {
         );
     }
     assert_blind(&shell, &options("opens"), "./program", "never writes");
+    let others = ["echo $$ > $1/pid", "[ -s $1/log ] || echo header > $1/log"];
+    for other in others {
+        shell.script("writes", &format!("{reads}\n{other}"));
+        assert_blind(&shell, &options("writes"), "./program", "never writes");
+    }
     for seeing in ["saves", "reads --no-later-saves", "reads --integrity"] {
         assert_sees(&shell, &options(seeing), "./program");
     }
@@ -358,4 +367,108 @@ fn a_check_of_a_log_that_a_crash_can_tear_must_save() {
     write("echo '<>' >> log; printf %900s >> messages");
     shell.test(&options("reads --level 1 --profile btrfs"), "./program", 0);
     assert_blind(&shell, &options("reads"), "./program", "the end of log:");
+}
+
+#[test]
+fn a_check_may_save_to_a_new_segment() {
+    require!(recorder());
+    let shell = Shell::new();
+    let reads = "#!/bin/sh\n[ $(cat $1/log-* | grep -ac '>$') -ge $(wc -l < $2) ] || exit";
+    shell.script("reads", reads);
+    shell.script("saves", &format!("{reads}\necho '<new>' > $1/log-2"));
+    let program =
+        "sh -c 'for i in 1 2; do printf \"<%900s>\\n\" x >> log-1; sync log-1; echo saved; done'";
+    assert_blind(
+        &shell,
+        "--setup ': > log-1' --check ./reads",
+        program,
+        "end of log-1",
+    );
+    assert_sees(&shell, "--setup ': > log-1' --check ./saves", program);
+}
+
+#[test]
+fn an_observer_must_show_each_kind_of_save() {
+    require!(recorder());
+    let shell = Shell::new();
+    let options = "--setup 'echo 0 > f' --observe 'cat f' --no-later-saves";
+    let saves = "for i in 1 2 3; do save $i; echo >> log; echo saved $i; done";
+    let write =
+        |last: &str| shell.script("program", &format!("#!/bin/sh\n{SAVE}\n{saves}\n{last}\n"));
+    write("echo 4 > g; echo saved bob");
+    assert_blind(
+        &shell,
+        options,
+        "./program",
+        "reads like an acknowledgement",
+    );
+    for no_data in ["save 3; echo >> log; echo saved 3", "touch g; echo closed"] {
+        write(no_data);
+        assert_sees(&shell, options, "./program");
+    }
+}
+
+#[test]
+fn the_check_of_a_silent_program_must_notice_damage() {
+    require!(recorder());
+    let shell = Shell::new();
+    shell.script("program", &format!("#!/bin/sh\n{SAVE}\nsave 1\n"));
+    shell.script("reads", "#!/bin/sh\ncat $1/f; exit 0\n");
+    shell.script("verifies", "#!/bin/sh\n[ ! -e $1/f ] || grep -qx 1 $1/f\n");
+    assert_blind(&shell, "--check ./reads", "./program", "garbled");
+    assert_sees(&shell, "--check ./reads --integrity", "./program");
+    assert_sees(&shell, "--check ./verifies", "./program");
+}
+
+#[test]
+fn only_the_complaint_about_the_initial_files_is_suppressed() {
+    require!(recorder());
+    let shell = Shell::new();
+    let check = "[ -e $1/index ] || { echo $(date +%N) no index; exit 1; }; grep -q 1 $1/f || { echo no data; exit 1; }";
+    shell.script("check", &format!("#!/bin/sh\n{check}\n"));
+    let index = "touch index; sync .";
+    let write = |script: &str| shell.script("program", &format!("#!/bin/sh\n{SAVE}\n{script}\n"));
+    write(&format!("{index}; save 1"));
+    assert_blind(&shell, "--check ./check", "./program", "before the start");
+    write(&format!("save 1; {index}"));
+    assert_sees(&shell, "--check ./check", "./program");
+}
+
+#[test]
+fn a_run_after_a_crash_that_saves_other_data_is_no_pass() {
+    require!(recorder());
+    let shell = Shell::new();
+    let options = "--setup 'echo 100 > f' --observe 'cat f'";
+    let write = |reset: &str| {
+        let script = format!("n=$(cat f); {reset}; save $((n + 1)); echo saved");
+        shell.script("program", &format!("#!/bin/sh\n{SAVE}\n{script}\n"));
+    };
+    write("[ ! -s new ] || n=0");
+    assert_blind(&shell, options, "./program", "saves other data");
+    for harmless in [":", "[ ! -s new ] || n=$((n + 1))"] {
+        write(harmless);
+        assert_sees(&shell, options, "./program");
+    }
+}
+
+#[test]
+fn the_work_that_outlives_the_program_is_recorded_or_named() {
+    require!(recorder());
+    let shell = Shell::new();
+    let write = |later: &str| {
+        shell.script(
+            "program",
+            &format!("#!/bin/sh\n{SAVE}\nsave 1\n({later}) &\n"),
+        )
+    };
+    for recorder in super::recorders() {
+        let options = format!(
+            "{QUICK} --recorder {recorder} --setup 'echo 0 > f' --old-or-new --no-later-saves"
+        );
+        write("while kill -0 $$; do :; done 2>&-; echo 2 > f");
+        shell.test(&options, "./program", 1);
+        write("exec tail -f /dev/null");
+        let left_out = shell.test(&options, "./program", 0)["coverage"]["left_out"].to_string();
+        assert!(left_out.contains("background work"), "{left_out}");
+    }
 }

@@ -38,7 +38,12 @@ fn no_command_runs_without_trust_and_the_refusal_shows_what_trust_runs() {
     let (not_own, not_stored) = ("!your command", "!echo program");
     for (options, shown, commands) in [
         ("--integrity", &[not_own, stored][..], "program"),
-        ("--integrity --check ./show", &[own, not_stored], "show"),
+        ("--integrity --check ./show", &[own, stored], "program show"),
+        (
+            "--integrity --check ./show --no-later-saves",
+            &[own, not_stored],
+            "show",
+        ),
         (
             "--observe ./show",
             &[own, stored, "--no-later-saves"],
@@ -65,7 +70,7 @@ fn no_command_runs_without_trust_and_the_refusal_shows_what_trust_runs() {
         assert_eq!(said.contains(stored), is_unasked, "{options}: {said}");
     }
     let (refusal, ran) = explore(&shell, "afterimage", "--server ./show", 2);
-    assert_has(&refusal, &[own, not_stored]);
+    assert_has(&refusal, &[own, stored]);
     assert_eq!(ran, "");
 }
 

@@ -80,3 +80,50 @@ fn the_changes_of_an_unreadable_program_are_refused_or_make_the_test_blind() {
     );
     assert!(said.contains("hides its memory"), "{said}");
 }
+
+/// An i386 program that empties the file at `path`.
+#[cfg(target_arch = "x86_64")]
+fn program_of_32_bits(path: &str) -> Vec<u8> {
+    const BASE: u32 = 0x0804_8000;
+    const HEADERS_LEN: u32 = 84;
+    const CODE_LEN: u32 = 26;
+    let words = |words: &[u32]| Vec::from_iter(words.iter().flat_map(|word| word.to_le_bytes()));
+    let len = HEADERS_LEN + CODE_LEN + path.len() as u32 + 1;
+    let parts: [&[u8]; 7] = [
+        b"\x7fELF\x01\x01\x01\0\0\0\0\0\0\0\0\0",
+        &words(&[0x3_0002, 1, BASE + HEADERS_LEN, 52, 0, 0, 0x20_0034, 1, 0]),
+        &words(&[1, 0, BASE, BASE, len, len, 5, 0x1000]),
+        // open(path, O_WRONLY | O_TRUNC), and exit(0).
+        b"\xb8\x05\0\0\0\xbb",
+        &words(&[BASE + HEADERS_LEN + CODE_LEN]),
+        b"\xb9\x01\x02\0\0\xcd\x80\xb8\x01\0\0\0\x31\xdb\xcd\x80",
+        &[path.as_bytes(), b"\0"].concat(),
+    ];
+    parts.concat()
+}
+
+#[test]
+#[cfg(target_arch = "x86_64")]
+fn a_32_bit_program_is_refused_or_makes_the_test_blind() {
+    require!(fuse());
+    let shell = Shell::new();
+    let real = require!(tempfile::NamedTempFile::new_in("/dev/shm"));
+    let program = shell.path().join("empties");
+    std::fs::write(&program, program_of_32_bits(real.path().to_str().unwrap())).unwrap();
+    let program = program.display();
+    let runs = shell.run_expecting("chmod +x empties; ./empties && echo runs; :", 0);
+    if runs.stdout.is_empty() {
+        // This kernel runs no such program, so none can do harm.
+        return;
+    }
+    std::fs::write(real.path(), "real").unwrap();
+    let options = "--recorder fuse --no-later-saves";
+    let observes = format!("{options} --observe '[ ! -e t ] || {program}; cat note' -- {SAVE}");
+    let said = test(&shell, &observes, 3);
+    assert!(said.contains("started a 32-bit program"), "{said}");
+    assert_eq!(std::fs::read(real.path()).unwrap(), b"real");
+    let saves = SAVE.replace("echo 1", &format!("{program}; echo 1"));
+    let records = format!("{options} --observe 'cat note' -- {saves}");
+    assert!(test(&shell, &records, 3).contains("use a 64-bit build"));
+    test(&shell, &format!("--no-sandbox {records}"), 0);
+}

@@ -230,7 +230,7 @@ fn a_program_that_cannot_save_again_is_blind_unless_the_user_opts_out() {
     let save = format!("{REPLACE}; echo saved");
     for (first, why) in [
         ("mkdir once", "continue where it stopped"),
-        ("mkdir once 2> /dev/null || exit 0", "no run after one"),
+        ("[ -z \"$AFTERIMAGE_JOB\" ] || exit 0", "no run after one"),
     ] {
         let once = shell("cat log", &format!("{first}; {save}"));
         let (_, report) = test(&once, OBSERVE, 3);

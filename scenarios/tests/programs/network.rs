@@ -280,3 +280,28 @@ except gaierror: assert gethostname() == 'unlisted'
         }
     }
 }
+
+#[test]
+fn a_run_uses_only_its_own_shared_memory() {
+    require!(recorder());
+    require!(afterimage_prerequisites::program("ipcmk"));
+    let shell = Shell::new();
+    let create = "ipcmk -M 4096 | tr -cd 0-9";
+    let real = String::from_utf8(shell.run_expecting(create, 0).stdout).unwrap();
+    let test = |id: &str| {
+        let observe = format!("--observe '[ ! -e t ] || ipcrm -m {id}; cat note'");
+        let line = format!("afterimage test --level 1 {observe} -- {SAVE}; echo status $?");
+        text(shell.run_expecting(&line, 0))
+    };
+    let (refused, own) = (test(&real), test(&format!("$({create})")));
+    // That fails if the run has removed it.
+    shell.run_expecting(&format!("ipcrm -m {real}"), 0);
+    assert!(
+        refused.contains(&format!("System V shared memory {real}")),
+        "{refused}"
+    );
+    assert!(
+        refused.contains("status 3") && own.contains("status 0"),
+        "{own}"
+    );
+}

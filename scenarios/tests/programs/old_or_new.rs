@@ -312,6 +312,7 @@ fn a_test_with_a_copy_needs_no_check() {
         let read = std::fs::read(dir.join("save"));
         read.map(drop).map_err(|error| error.to_string())
     };
+    let sed = || sed().integrity();
     assert_eq!(outcome(sed().copy(&file).check(exists)), Outcome::Passed);
     assert_eq!(outcome(sed().check(exists).copy(&file)), Outcome::Passed);
 }

@@ -1,4 +1,4 @@
-//! What a kill leaves outside of the tested directory. Each wrong program has a correct twin.
+//! The locks and temporary files that a kill leaves. Each wrong program has a correct twin.
 
 use afterimage_prerequisites::{program, require};
 use serde_json::Value;
@@ -102,4 +102,101 @@ fn a_restart_that_a_lock_stops_in_another_way_is_no_pass() {
     test("--integrity", "mkdir -p $lock", "rmdir $lock", 0);
     let report = test(OBSERVE, &format!("{MKDIR} || exit 0"), "rmdir $lock", 3);
     assert!(blind(report).contains("$TMPDIR/app"));
+}
+
+/// Each accepts a stale lock, and none saves.
+const WITHOUT_OBSERVER: [&str; 3] = [
+    "--check 'f() { [ $(grep -ac . $1/log) -gt $(wc -l < $2) ]; }; f'",
+    "--server 'while read d a; do [ $(grep -ac . $d/log) -gt $(wc -l < $a) ] && echo ok || echo lost; done #'",
+    "--old-or-new",
+];
+
+#[test]
+fn each_kind_of_check_has_the_program_restarted_beside_a_lock() {
+    require!(recorder());
+    for options in WITHOUT_OBSERVER {
+        for (place, name) in [("", "$TMPDIR/app"), ("lock=busy;", "busy")] {
+            for (refusal, says) in [
+                (RUNNING, "already running"),
+                ("exit 0", "does not save log"),
+            ] {
+                let begin = format!("{place} {MKDIR} || {refusal}");
+                let blind =
+                    test(options, &begin, "rmdir $lock", 3)["coverage"]["blind"].to_string();
+                assert!(blind.contains(name) && blind.contains(says), "{blind}");
+            }
+            test(
+                options,
+                &format!("{place} mkdir -p $lock"),
+                "rmdir $lock",
+                0,
+            );
+        }
+    }
+}
+
+#[test]
+fn a_lock_is_tried_with_its_holder_and_after_any_number_of_other_leftovers() {
+    require!(recorder());
+    let others = "for other in a b c d e; do touch $other; rm $other; done";
+    for begin in [
+        "[ -s busy ] && exit 0; echo me > busy",
+        "[ -s busy/owner ] && exit 0; mkdir -p busy; echo me > busy/owner",
+    ] {
+        test(
+            "--old-or-new",
+            &format!("{others}; {begin}"),
+            "rm -r busy",
+            3,
+        );
+    }
+}
+
+#[test]
+fn a_stale_lock_passes_only_if_the_user_says_so() {
+    require!(recorder());
+    let begin = format!("lock=app.lock; {MKDIR} || {RUNNING}");
+    for excuse in ["--known 'already running'", "--no-later-saves"] {
+        test(&format!("--old-or-new {excuse}"), &begin, "rmdir $lock", 0);
+    }
+    // It runs only once, so nothing shows what its lock does.
+    let once = |lock: &str| format!("mkdir once || exit; lock={lock}; {MKDIR}");
+    let report = test("--old-or-new", &once("app.lock"), "rmdir $lock", 3);
+    assert!(
+        report["coverage"]["blind"]
+            .to_string()
+            .contains("can't be run again"),
+        "{report}"
+    );
+    test("--old-or-new", &once("scratch"), "rmdir $lock", 0);
+}
+
+#[test]
+fn an_editor_may_refuse_its_own_draft_but_not_skip_the_save() {
+    require!(recorder());
+    let begin = |refusal: &str| format!("mkdir draft || {refusal}");
+    let end = "mv draft new.$$";
+    let report = test("--old-or-new", &begin(RUNNING), end, 0);
+    assert!(
+        report["notes"]
+            .to_string()
+            .contains("a kill can leave draft"),
+        "{report}"
+    );
+    test("--old-or-new", &begin("exit 0"), end, 3);
+    test(WITHOUT_OBSERVER[0], &begin(RUNNING), end, 3);
+}
+
+#[test]
+fn a_temporary_file_with_contents_is_put_back_or_named() {
+    require!(recorder());
+    let publish = "echo step > $lock.$$; mv $lock.$$ $lock";
+    let resumes = format!("grep -qs step $lock && {RUNNING}; {publish}");
+    assert_no_restart(&test(OBSERVE, &resumes, "rm $lock", 1), "$TMPDIR/app");
+    // A private file is put back as it was created.
+    let exclusive = format!("umask 077; (set -C; echo secret > $lock) || {RUNNING}");
+    assert_no_restart(&test(OBSERVE, &exclusive, "rm $lock", 1), "$TMPDIR/app");
+    let report = test(OBSERVE, &format!("umask 077; {publish}"), "rm $lock", 0);
+    let left_out = report["coverage"]["left_out"].to_string();
+    assert!(left_out.contains("$TMPDIR/app"), "{report}");
 }

@@ -143,7 +143,13 @@ fn the_second_run_and_its_setup_change_no_real_file() {
             let names_remedy = errors.contains("/log") && errors.contains("--allow-write");
             assert!(names_remedy, "{errors}");
             assert_eq!(shell.run("cat log").stdout, b"ran\n");
-            test(&shell, "", &format!("--allow-write log {arguments}"), 0);
+            // Any restart would add a line too.
+            test(
+                &shell,
+                "",
+                &format!("--allow-write log --no-later-saves {arguments}"),
+                0,
+            );
             assert_eq!(shell.run("cat log").stdout, b"ran\nran\nran\n");
         }
     }

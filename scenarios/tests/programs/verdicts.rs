@@ -223,7 +223,7 @@ fn only_the_command_of_an_own_unchanged_recording_is_run() {
     let other_user = "XDG_STATE_HOME=$PWD/other afterimage explore own.rec";
     shell.run_expecting(other_user, 2);
     shell.run_expecting(
-        "afterimage explore command.rec --allow-write . --check ls --trust-recording",
+        "afterimage explore command.rec --allow-write . --check ls --integrity --trust-recording",
         0,
     );
     assert!(!shell.path().join("ran").exists());

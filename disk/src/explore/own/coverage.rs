@@ -48,13 +48,14 @@ const _: () = assert!(crate::choices::GROUPS_MAX == 120);
 pub(super) const REPLAYED: &str = "all but the replayed crashes";
 pub(super) const REAL_FILES: &str = "data outside the simulated disk (`allow_real_io`)";
 pub(super) const DURABILITY: &str = "whether acknowledged data survives (`integrity`)";
+pub(super) const LATER_SAVES: &str = "saving after a crash has torn a log (`no_later_saves`)";
 pub(super) const KNOWN_FAILURES: &str = "what follows a known failure";
 pub(super) const REST_OF_WORKLOAD: &str = "the rest of the workload, which has a known failure";
 pub(super) const OUT_OF_TIME: &str = "the rest of the search, because `time_limit` was reached";
 pub(super) const BLOCKED_WORKERS: &str = "whether the workers that wait for a lock or a full channel at the \
                                           end are deadlocked (join them)";
 /// What the test has declared, or what hides no loss. A blind test has failed in `vacuity`.
-const FACTS: [&str; 2] = [REAL_FILES, DURABILITY];
+const FACTS: [&str; 3] = [REAL_FILES, DURABILITY, LATER_SAVES];
 /// These, `OVER_BUDGET` and `SOME_SCHEDULES` are the sampled gaps.
 const INCOMPLETE: [&str; 4] = [BLOCKED_WORKERS, CAPPED, REST_OF_WORKLOAD, OUT_OF_TIME];
 /// The summary of the schedules has a line for it.

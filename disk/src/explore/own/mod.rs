@@ -115,6 +115,7 @@ pub struct Explore {
     io_faults: bool,
     allow_real_io: bool,
     integrity: bool,
+    no_later_saves: bool,
     seeds: Option<u64>,
     known: &'static [&'static str],
     fault_reports: &'static [&'static str],
@@ -232,8 +233,8 @@ impl Explore {
         self
     }
 
-    /// On Linux, a closure can't change a real file, and the attempt fails the test as vacuous. Allow
-    /// it if the store keeps no data there, as with a log file.
+    /// A closure can't change a real file or reach a real server, and the attempt fails the test as vacuous.
+    /// Allow it if the store keeps no data there, as with a log file.
     pub fn allow_real_io(mut self, allow: bool) -> Self {
         self.allow_real_io = allow;
         self
@@ -243,6 +244,13 @@ impl Explore {
     /// Without this, a recovery that accepts the loss of such data fails the test as vacuous.
     pub fn integrity(mut self, only: bool) -> Self {
         self.integrity = only;
+        self
+    }
+
+    /// Declares that the store saves nothing after a crash. Without this, a recovery that only reads a log
+    /// whose end a crash can tear fails the test as vacuous. A *log* is a file that is only appended to.
+    pub fn no_later_saves(mut self, none: bool) -> Self {
+        self.no_later_saves = none;
         self
     }
 
@@ -285,7 +293,8 @@ impl Explore {
     }
 
     /// Like [`Explore::run_with_recovery`], with a `check` that cannot acknowledge. What it writes
-    /// is not looked for after the next crash, so a recovery that loses later writes may pass.
+    /// is not looked for after the next crash, so it has to open the store again and read that itself. A check
+    /// that only reads a log is vacuous: see [`Explore::no_later_saves`].
     pub fn run<A, W, C>(&self, workload: W, check: C) -> Explored
     where
         A: Clone + fmt::Debug + Send + Sync,
@@ -314,6 +323,10 @@ impl Explore {
         };
         under_test.replayed(&parsed(&key, &key), None)
     }
+}
+
+pub fn allows_real_io(explore: &Explore) -> bool {
+    explore.allow_real_io
 }
 
 /// A part of a replay key.

@@ -4,15 +4,18 @@
 use super::coverage::Seen;
 use super::excuses::{AmbiguousStop, Excuses};
 use super::process::{self, ProcessRun};
-use super::store::StopKind;
+use super::store::{Role, StopKind};
 use super::under_test::StoreUnderTest;
 use super::{Failure, coverage};
 use crate::disk::{OpKind, OpOutcome, OpRecord, SimFs};
+use crate::explore::point::CrashKind;
 use crate::explore::search::Counts;
 use crate::interposer::INTERPOSER;
 use crate::lines::wrapped;
 use crate::numbers::plural;
 use crate::real_io::{RealIoError, RealIoGuard};
+use crate::recording::logs::torn_logs;
+use crate::recording::{Recording, role};
 
 const NOT_SIMULATED: &str = "Only `afterimage_disk::std_fs` and the `Fs` that the closures are \
     given reach the simulated disk. If the store imports `std_fs` under `cfg(test)`, the test must \
@@ -46,7 +49,7 @@ pub(super) fn on_simulated_disk<T: Send>(
     work: impl FnOnce() -> T + Send,
 ) -> Result<T, Failure> {
     // A scheduled closure has a process of its own, in which the test's earlier lines run again and may
-    // change real files. Only its mount guards it.
+    // change real files. Its launcher guards it.
     if under_test.explore.allow_real_io || under_test.store.is_scheduled() {
         return Ok(work());
     }
@@ -57,9 +60,10 @@ pub(super) fn on_simulated_disk<T: Send>(
                 "Move the file below the mount, or exempt it with `Mount::allow_real`.".to_owned()
             }
             RealIoError::Refused(_) => format!("{NOT_SIMULATED} {allow}"),
-            RealIoError::Hidden | RealIoError::BelowListener | RealIoError::Unprotected(_) => {
-                allow.to_owned()
+            RealIoError::Server(_) => {
+                "If that server gets no data, set `Explore::allow_real_io`.".to_owned()
             }
+            _ => allow.to_owned(),
         };
         vacuous(&error.to_string(), &remedy)
     })
@@ -153,7 +157,53 @@ pub(super) fn after_pass(
              `Inconsistent` for a wrong answer.",
         ));
     }
-    Ok(None)
+    if under_test.explore.no_later_saves {
+        return Ok(Some(coverage::LATER_SAVES));
+    }
+    match log_that_is_only_read(under_test)? {
+        Some(log) => Err(vacuous(
+            &format!(
+                "a crash can tear the end of {log}, and the {name} reads that log but saves nothing to it"
+            ),
+            "So it would not notice if the torn record spoils the next one. Use `run_with_recovery`, and let \
+             the recovery save and acknowledge a record. If the store never saves after a crash, set \
+             `Explore::no_later_saves`.",
+        )),
+        None => Ok(None),
+    }
+}
+
+/// The recovery gets each log whole, so that a repair does not count as a save. A new segment does count.
+fn log_that_is_only_read(under_test: &StoreUnderTest<'_>) -> Result<Option<String>, Failure> {
+    let empty = under_test.new_disk();
+    let mut recording = Recording::starting_on(&empty);
+    let workload = ProcessRun::recorded(under_test, &empty, Role::Workload, &mut recording);
+    let logs = torn_logs(&recording, under_test.explore.profile).map_err(|error| {
+        Failure::without_replay(
+            format!("the workload's recording can't be played: {error}"),
+            "",
+        )
+    })?;
+    let mut paths = logs.into_iter().map(|log| log.path);
+    Ok(paths.find(|log| {
+        let is_append = |op: &&OpRecord| op.kind == OpKind::Write && op.path == *log;
+        let Some(last_append) = workload.ops.iter().rfind(is_append) else {
+            return false;
+        };
+        let whole = workload.point(last_append.n + 1);
+        let disk = whole.crashed(&CrashKind::Kill);
+        let recovery = ProcessRun::new(under_test, &disk, Role::Recovery(whole.promised), &[]);
+        let is_read = |op: &OpRecord| op.kind == OpKind::Read && op.path == *log;
+        // Many recoveries truncate a log to its valid length at each start.
+        let is_save = |op: &OpRecord| {
+            let mut paths = op.to.iter().chain([&op.path]);
+            is_change(op) && op.kind != OpKind::SetLen && paths.any(|path| role(path) == role(log))
+        };
+        // One that has a known failure there may end before its save.
+        recovery.stop.is_none()
+            && recovery.ops.iter().any(is_read)
+            && !recovery.ops.iter().any(is_save)
+    }))
 }
 
 fn ambiguous(stop: &AmbiguousStop, recovery_name: &str) -> Failure {

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use afterimage_disk::__private::{
-    EncodedAck, SavedResult, ScheduleOptions, Timers, explore_schedules, forwarding_acks,
+    EncodedAck, SavedResult, ScheduleOptions, Timers, allows_real_io, explore_schedules,
+    forwarding_acks,
 };
 use afterimage_disk::explore::{Acks, Explore, ExploredSchedules, Outcome};
 use afterimage_disk::fs::Fs;
@@ -183,6 +184,7 @@ impl ExploreThreads<'_> {
         let templates = Templates::new(History {
             earlier: EARLIER.with_borrow(VecDeque::clone),
             place: place.to_string(),
+            is_guarded: !allows_real_io(&self.explore),
         });
         let explored = explore_schedules(self.explore, recovery_acks, self.options, &templates);
         EARLIER.with_borrow_mut(|earlier| earlier.push_back((&explored).into()));

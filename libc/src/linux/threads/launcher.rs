@@ -12,7 +12,9 @@ use std::process::{Child, Command, ExitStatus};
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 use std::{env, thread};
 
-use afterimage_disk::__private::{Launch, Launched, Launcher, Report, Schedule, Tracing};
+use afterimage_disk::__private::{
+    ForkGuard, Launch, Launched, Launcher, Report, Schedule, StopKind, Tracing,
+};
 use afterimage_disk::fs::Fs;
 use afterimage_disk::lines::safe_for_logs;
 
@@ -58,6 +60,7 @@ struct Template {
     child: Child,
     socket: UnixStream,
     output: File,
+    guard: Option<ForkGuard>,
 }
 
 impl Templates {
@@ -190,6 +193,7 @@ impl Launcher for Templates {
         let mut template = self.take();
         let served = self.serve(template.channel(), launch, fs, report);
         let output = template.take_output();
+        let refusal = template.guard.as_ref().and_then(ForkGuard::take_refusal);
         lock(&self.idle).push_back(template);
         self.returned.notify_one();
         if launch.wants_output {
@@ -207,6 +211,13 @@ impl Launcher for Templates {
                 launched.error,
                 Some(format!("the process ended with {status}{last}")),
             );
+        }
+        // Whatever the store does after a refused call says nothing about its data.
+        if let Some(refusal) = refusal {
+            let remedy =
+                "Exempt a file with `Mount::allow_real`, or all with `Explore::allow_real_io`";
+            launched.error = Some(format!("not simulated: {refusal}. {remedy}"));
+            launched.error_kind = StopKind::Failure;
         }
         launched
     }
@@ -243,7 +254,12 @@ impl Template {
             for (patch, code) in &*PATCHES {
                 channel.send(&Some(patch), &Stack::EMPTY, code)?;
             }
-            channel.send(&None::<()>, &Stack::EMPTY, &[])
+            channel.send(&None::<()>, &Stack::EMPTY, &[])?;
+            let guard = history
+                .is_guarded
+                .then(|| ForkGuard::accept(&template.socket));
+            template.guard = guard.transpose()?;
+            Ok(())
         });
         match sent
             .and_then(|()| channel.receive_frame())
@@ -296,6 +312,7 @@ impl Template {
             child: command.spawn()?,
             socket,
             output,
+            guard: None,
         })
     }
 

@@ -1,11 +1,12 @@
 //! Finds signs that the program prints a line before it has saved what the line stands for. The mark
 //! at such a line lacks that data, so no crash state is blamed for lacking it too.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::diff::lines_added;
 use super::{Moment, Observer};
 use crate::omission::Omission;
+use crate::tmpdir;
 
 /// How many acknowledgements were seen to add nothing to the data: they may come too early.
 pub fn idle_lines(observer: &Observer<'_>) -> usize {
@@ -15,6 +16,42 @@ pub fn idle_lines(observer: &Observer<'_>) -> usize {
         before.is_some() && before == pair[1].seen.get()
     };
     pairs.filter(is_idle).count()
+}
+
+/// The first line that reads like an acknowledgement and follows a change of files, but whose data the
+/// observer does not seem to show. A few saves may change nothing, as when a key is deleted twice. But
+/// those write to the same files as the others.
+pub fn unshown_line<'a>(observer: &Observer<'a>) -> Option<&'a str> {
+    let lines = observer.recording.printed().zip(observer.marks.windows(2));
+    let observed = lines.filter_map(|(line, marks)| {
+        let is_idle = marks[0].seen.get()? == marks[1].seen.get()?;
+        Some((line, marks, is_idle))
+    });
+    let (mut idle, shown): (Vec<_>, Vec<_>) = observed.partition(|(.., is_idle)| *is_idle);
+    let first_word = |line: &str| kind_of(line.split_whitespace().next().unwrap_or_default());
+    let words = BTreeSet::from_iter(shown.iter().map(|(line, ..)| first_word(line)));
+    idle.retain(|(line, marks, _)| {
+        words.contains(&first_word(line)) && !changed_paths(marks).is_empty()
+    });
+    let (first, ..) = idle.first()?;
+    if idle.len() >= shown.len() {
+        return Some(first);
+    }
+    let shown_paths =
+        BTreeSet::from_iter(shown.iter().flat_map(|(_, marks, _)| changed_paths(marks)));
+    let apart = idle
+        .iter()
+        .find(|(_, marks, _)| changed_paths(marks).is_disjoint(&shown_paths));
+    apart.map(|(line, ..)| *line)
+}
+
+/// The files that are new or different at the second of two marks.
+fn changed_paths(marks: &[Moment]) -> BTreeSet<String> {
+    let before = tmpdir::visible_entries(&marks[0].disk).into_iter();
+    let before = BTreeMap::from_iter(before.map(|entry| (entry.path, entry.kind)));
+    let after = tmpdir::visible_entries(&marks[1].disk).into_iter();
+    let changed = after.filter(|entry| before.get(&entry.path) != Some(&entry.kind));
+    changed.map(|entry| entry.path).collect()
 }
 
 /// The gap if the clean exit shows data that a kill at the last acknowledgement does not. Lines that

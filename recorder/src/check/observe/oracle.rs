@@ -9,9 +9,10 @@ use std::sync::{Arc, Mutex};
 
 use afterimage_disk::disk::SimFs;
 use afterimage_disk::explain::{CrashState, Finding};
+use afterimage_disk::recording::quoted;
 
 use super::diff::{closest_difference, difference, with_output};
-use super::early::{idle_lines, late_data};
+use super::early::{idle_lines, late_data, unshown_line};
 use super::{Moment, Observation, Observer};
 use crate::check::executor::{Cache, Executor};
 use crate::check::oracle::{Attempt, Caveats, Halt, Oracle, unless_halted};
@@ -254,6 +255,9 @@ impl<'a> Observing<'a> {
         let all = self.observer.marks.len() as u64 - 2;
         if all > 0 && self.is_constant.load(Ordering::Relaxed) {
             return Some(Omission::ShowsNoChange);
+        }
+        if let Some(line) = unshown_line(&self.observer) {
+            return Some(Omission::UnshownSave(quoted(line)));
         }
         let idle = idle_lines(&self.observer) as u64;
         (idle > 0).then_some(Omission::IdleLines { idle, all })

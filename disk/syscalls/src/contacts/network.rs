@@ -26,24 +26,17 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
+use super::Denial;
 use super::processes::{Process, Processes, all_ids};
+use crate::changes::{ReadLink, resolve};
 use crate::lock;
-use crate::tracee::changes::{ReadLink, resolve};
-use crate::tracee::{Call, Caller, HERE};
+use crate::{Call, Caller, HERE};
 use address::{Address, Protocol, destinations};
 
 /// The inode numbers of the sockets that runs have bound, also implicitly by sending a datagram.
 static BOUND: Mutex<BTreeSet<u64>> = Mutex::new(BTreeSet::new());
 /// The files of those Unix sockets, without symbolic links.
 static BOUND_PATHS: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
-
-/// Why a call must not run.
-pub enum Denial {
-    /// With this error. The run keeps its verdict.
-    Fails(i32),
-    /// With the address in words.
-    Refused(String),
-}
 
 /// What the rule needs to know about one call.
 pub struct Network<'a> {

@@ -3,19 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use afterimage_disk::disk::Profile;
-use afterimage_disk::recording::Outline;
+use super::{Op, Outline, Player, Recording, prepare, role};
+use crate::disk::{Fates, Kind, Profile, SimFs};
 
-use super::sample::{SECTOR, can_tear};
-use crate::recording::{Op, Recording};
-use crate::tmpdir;
+const SECTOR: u64 = 512;
 
 /// So many small appends are tried to learn whether the profile can tear one.
 const APPENDS_TRIED: usize = 3;
 
 /// The events that append to a log. A file that is written in pieces and then synced is no log: a
 /// log grows after it was there at the start, at a sync or at an acknowledgement.
-pub(super) fn appends(recording: &Recording, outline: &Outline) -> BTreeSet<usize> {
+pub fn appends(recording: &Recording, outline: &Outline) -> BTreeSet<usize> {
     let (mut unfinished, mut logs) = (BTreeSet::new(), BTreeSet::new());
     let mut writes = Vec::new();
     for (index, (event, step)) in recording.events.iter().zip(&outline.steps).enumerate() {
@@ -25,7 +23,7 @@ pub(super) fn appends(recording: &Recording, outline: &Outline) -> BTreeSet<usiz
             | Op::SetLen { file, len: 0 } => drop(unfinished.insert(file)),
             Op::Sync { file, .. } => drop(unfinished.remove(&file)),
             Op::Print { .. } => unfinished.clear(),
-            Op::Write { file, .. } if !step.in_place && !tmpdir::contains(&step.path) => {
+            Op::Write { file, .. } if !step.in_place => {
                 logs.extend((!unfinished.contains(&file)).then_some(file));
                 writes.push((index, file));
             }
@@ -36,13 +34,20 @@ pub(super) fn appends(recording: &Recording, outline: &Outline) -> BTreeSet<usiz
     appends.map(|(index, _)| index).collect()
 }
 
-/// The paths of the logs that a crash can leave with half a record at their end. A file that is also
-/// written in place is left out: a database grows too, and says elsewhere where it ends.
-pub(super) fn torn_logs(recording: &Recording, profile: Profile) -> io::Result<BTreeSet<String>> {
+pub struct Log {
+    pub path: String,
+    /// After so many events, the log has that path and all its records.
+    pub whole_at: usize,
+}
+
+/// The logs that a crash can leave with half a record at their end, the last of each [`role`]. A file
+/// that is also written in place is left out: a database grows too, and says elsewhere where it ends.
+pub fn torn_logs(recording: &Recording, profile: Profile) -> io::Result<Vec<Log>> {
     let outline = Outline::of(recording);
     let appends = appends(recording, &outline);
     let mut rewritten = BTreeSet::new();
     let mut logs = BTreeMap::new();
+    let mut last_appends = BTreeMap::new();
     // The files whose last write is not known to have ended a record.
     let mut unfinished = BTreeSet::new();
     let mut in_pieces = BTreeSet::new();
@@ -54,7 +59,9 @@ pub(super) fn torn_logs(recording: &Recording, profile: Profile) -> io::Result<B
             Op::Write {
                 file, offset, data, ..
             } if appends.contains(&index) => {
-                logs.insert(&*step.path, *file);
+                // A record of one byte has no half.
+                logs.extend((data.len() > 1).then_some((&*step.path, *file)));
+                last_appends.insert(&*step.path, index);
                 if unfinished.remove(file) || offset % SECTOR + data.len() as u64 > SECTOR {
                     in_pieces.insert(*file);
                 }
@@ -74,10 +81,46 @@ pub(super) fn torn_logs(recording: &Recording, profile: Profile) -> io::Result<B
     // may be safe there, because it gets a new block.
     let mut tears_any = false;
     for event in appends.iter().filter(is_whole).take(APPENDS_TRIED) {
-        tears_any = tears_any || can_tear(recording, profile, *event)?;
+        tears_any = tears_any || can_tear(recording, profile, *event, &outline.steps[*event].path)?;
     }
     if !tears_any {
         logs.retain(|_, file| in_pieces.contains(file));
     }
-    Ok(logs.into_keys().map(str::to_owned).collect())
+    let mut logs = Vec::from_iter(logs.into_keys().map(|path| Log {
+        path: path.to_owned(),
+        whole_at: last_appends[path] + 1,
+    }));
+    logs.sort_by_key(|log| log.whole_at);
+    let last_of_role = BTreeMap::from_iter(logs.into_iter().map(|log| (role(&log.path), log)));
+    Ok(last_of_role.into_values().collect())
+}
+
+/// Whether a power cut can leave the file at `path` with only a part of what this event writes.
+fn can_tear(recording: &Recording, profile: Profile, event: usize, path: &str) -> io::Result<bool> {
+    let content = |disk: &SimFs| -> Option<Kind> {
+        let entry = disk.entries().into_iter().find(|entry| entry.path == path);
+        entry.map(|entry| entry.kind)
+    };
+    let disk = prepare(recording, profile)?.fork();
+    let mut player = Player::new(recording, &disk)?;
+    (0..event).try_for_each(|earlier| player.play_event(earlier))?;
+    let before = content(&disk);
+    disk.record_ops(true);
+    player.play_event(event)?;
+    let whole = [before, content(&disk)];
+    let ops = disk.take_ops();
+    let disk = disk.fork();
+    let predictor = disk.predictor();
+    let units = predictor.units();
+    let is_of_event = |unit: &usize| {
+        ops.iter()
+            .any(|op| op.kind.mutates() && op.n == u64::from(units[*unit].op.n))
+    };
+    let is_torn_without = |lost: usize| {
+        let kept = Vec::from_iter((0..units.len()).map(|unit| unit != lost));
+        let crashed = disk.fork();
+        crashed.power_cut_unreported(&Fates::Explicit(predictor.keep(&kept)));
+        !whole.contains(&content(&crashed))
+    };
+    Ok((0..units.len()).filter(is_of_event).any(is_torn_without))
 }

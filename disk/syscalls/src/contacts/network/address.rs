@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
-use crate::tracee::{Call, Caller};
+use crate::{Call, Caller};
 
 #[derive(Debug, PartialEq)]
 pub enum Address {

@@ -4,11 +4,10 @@
 //! gone, so any other process looks as if it did not exist, as it does from a PID namespace. That is
 //! no refusal, and the run keeps its verdict.
 
-use afterimage_syscalls::sys::kill_unheld;
-
 use super::processes::{Process, Processes, Run, all_ids};
 use crate::sys::group_of;
-use crate::tracee::{Call, Caller};
+use crate::sys::kill_unheld;
+use crate::{Call, Caller};
 
 const NO_SUCH_PROCESS: i64 = -libc::ESRCH as i64;
 

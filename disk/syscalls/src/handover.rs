@@ -6,13 +6,14 @@ use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
 
 use rustix::cmsg_space;
-use rustix::io::{IoSlice, IoSliceMut};
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::io::{IoSlice, IoSliceMut, retry_on_intr};
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
     SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
 };
 
-use crate::tracee::filter::UNHELD_SEND;
+use crate::filter::UNHELD_SEND;
 
 /// Sends the file along with its inode `number`.
 pub fn send(socket: impl AsFd, number: u64, file: impl AsFd) -> io::Result<()> {
@@ -28,6 +29,12 @@ pub fn send(socket: impl AsFd, number: u64, file: impl AsFd) -> io::Result<()> {
         SendFlags::from_bits_retain(UNHELD_SEND as u32),
     )?;
     Ok(())
+}
+
+/// Like [`receive`], but waits. Fails if the other end is closed first.
+pub fn await_file(socket: impl AsFd) -> io::Result<(u64, OwnedFd)> {
+    retry_on_intr(|| poll(&mut [PollFd::new(&socket, PollFlags::IN)], None))?;
+    receive(socket).ok_or(io::ErrorKind::UnexpectedEof.into())
 }
 
 /// The next inode number and file. Does not block: `None` if none is waiting, or on an error.

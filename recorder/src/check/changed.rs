@@ -1,0 +1,38 @@
+//! Finds the files that a command has created, written or removed in a real directory.
+
+#![allow(clippy::disallowed_methods)] // This module works on real files.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use walkdir::WalkDir;
+
+/// The inode, the length and the modification time of each file, by its relative path.
+pub(super) struct Stamps(BTreeMap<String, (u64, u64, [i64; 2])>);
+
+impl Stamps {
+    /// What can't be read counts as absent: a command may remove its directory, or deny access to it.
+    pub fn of(dir: &Path) -> Self {
+        let files = WalkDir::new(dir).into_iter().filter_map(|entry| {
+            let entry = entry.ok()?;
+            let status = entry
+                .path()
+                .symlink_metadata()
+                .ok()
+                .filter(|status| !status.is_dir())?;
+            let path = entry.path().strip_prefix(dir).ok()?.to_string_lossy();
+            let modified = [status.mtime(), status.mtime_nsec()];
+            Some((path.into_owned(), (status.ino(), status.len(), modified)))
+        });
+        Stamps(files.collect())
+    }
+
+    /// The paths that differ in `dir` now.
+    pub fn changed_in(&self, dir: &Path) -> BTreeSet<String> {
+        let now = Stamps::of(dir);
+        let paths = self.0.keys().chain(now.0.keys());
+        let changed = paths.filter(|path| self.0.get(*path) != now.0.get(*path));
+        changed.cloned().collect()
+    }
+}

@@ -1,0 +1,340 @@
+//! Starts the program again beside what a kill leaves, in a test that has no observer.
+//!
+//! A check that only reads, and `--old-or-new`, accept a stale lock or a stale temporary file, although
+//! it may stop each later save. So the program runs on a kill that has such a *leftover*, and on a kill
+//! that differs in nothing else. Without an observer, only its exit and the files that it changes are compared.
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::path::Path;
+use std::time::Duration;
+
+use afterimage_disk::disk::{Kind, SimFs};
+use afterimage_disk::recording::role;
+
+use super::leftovers::files_of;
+use crate::check::{Budget, Check, Checking, Comparison, Executor, Explore, LaterSaves, Trouble};
+use crate::faults::moment;
+use crate::omission::Omission;
+use crate::originals::named;
+use crate::recording::{End, Event, Op, Recording, prepare};
+use crate::temp_files::{self, Kill, is_lock};
+use crate::tmpdir;
+
+struct Leftover {
+    names: Vec<String>,
+    /// The number of events before the kill that leaves it, and before the kill that does not.
+    with_at: usize,
+    without_at: usize,
+    /// Set if it is outside of the recorded disk.
+    temp_files: Option<Kill>,
+    /// The program renames it, so it is a new version in the making.
+    is_draft: bool,
+}
+
+impl Leftover {
+    fn has_lock(&self) -> bool {
+        self.names.iter().any(|name| is_lock(name))
+    }
+
+    /// The gap if the program can't be run. A lock is there to stop a run, so it must be tried.
+    fn untried(&self, why: String) -> Option<Omission> {
+        let names = named(self.names.iter());
+        self.has_lock()
+            .then_some(Omission::LockUntried { names, why })
+    }
+}
+
+/// The result of [`restart_beside_leftovers`].
+#[derive(Default)]
+pub(crate) struct Restarts {
+    pub omissions: Vec<Omission>,
+    /// The restarts that a `--known` text has excused, and those texts.
+    pub known: u64,
+    pub matched: BTreeSet<String>,
+}
+
+/// `end`: the files at the exit of the recorded run.
+pub(crate) fn restart_beside_leftovers(
+    recording: &Recording,
+    end: &SimFs,
+    explore: &Explore,
+    checking: &Checking,
+    budget: &Budget<'_>,
+) -> Result<Restarts, Trouble> {
+    let mut restarts = Restarts::default();
+    let leftovers = leftovers(recording, explore, checking);
+    let Some(first) = leftovers.first() else {
+        return Ok(restarts);
+    };
+    // A resumed search repeats these runs, so its checkpoint does not depend on what they look up.
+    let mut checking = checking.clone();
+    checking.sandbox.inputs = None;
+    let program = match runnable(recording, &checking) {
+        Ok(Some(program)) => program,
+        Ok(None) => return Ok(restarts),
+        Err(why) => {
+            restarts.omissions.extend(first.untried(why));
+            return Ok(restarts);
+        }
+    };
+    let check = Check::Restart(program.to_vec());
+    let restarter = Restarter {
+        executor: Executor::of_check(&check, explore, &checking, recording, budget)?,
+        program,
+        recording,
+        saved: saved_roles(recording, end, explore)?,
+        explore,
+    };
+    let is_old_or_new = checking.comparison == Some(Comparison::OldOrNew);
+    for leftover in &leftovers {
+        if !budget.has_time() || budget.spent() > explore.time / 4 {
+            restarts.omissions.push(Omission::LaterSavesStopped);
+            break;
+        }
+        let mut is_known = |text: &str| {
+            let known = Vec::from_iter(explore.known.iter().filter(|known| text.contains(*known)));
+            restarts.matched.extend(known.iter().copied().cloned());
+            restarts.known += u64::from(!known.is_empty());
+            !known.is_empty()
+        };
+        let names = named(leftover.names.iter());
+        let gap = match restarter.outcome(leftover)? {
+            Outcome::Works => continue,
+            // The signal that cancels the search may have killed the program.
+            _ if budget.is_cancelled() => Some(Omission::LaterSavesStopped),
+            Outcome::Fails(text) | Outcome::Skips(text) | Outcome::CannotRun(text)
+                if is_known(&text) =>
+            {
+                continue;
+            }
+            // An editor that stops with an error has kept the old file, which is all that this rule asks.
+            Outcome::Fails(message)
+                if is_old_or_new && leftover.is_draft && !leftover.has_lock() =>
+            {
+                restarts
+                    .omissions
+                    .push(Omission::RefusesDraft { names, message });
+                continue;
+            }
+            Outcome::Fails(message) | Outcome::Skips(message) => {
+                Some(Omission::FailsBesideLeftovers { names, message })
+            }
+            Outcome::CannotRun(why) => leftover.untried(why),
+            Outcome::TooSlow => Some(Omission::LaterSavesStopped),
+        };
+        restarts.omissions.extend(gap);
+        break;
+    }
+    Ok(restarts)
+}
+
+/// The program, unless the user wants no further run. An error says why it can't run.
+fn runnable<'c>(
+    recording: &Recording,
+    checking: &'c Checking,
+) -> Result<Option<&'c [OsString]>, String> {
+    match &checking.later_saves {
+        LaterSaves::Off => Ok(None),
+        LaterSaves::Untrusted => {
+            Err("the recording is not yours, and there is no --trust-recording".to_owned())
+        }
+        LaterSaves::Of(_) if recording.end == End::Stopped => {
+            Err("the recorded run has not ended by itself".to_owned())
+        }
+        LaterSaves::Of(program) => match checking.sandbox.verify() {
+            Ok(()) => Ok(Some(program)),
+            Err(error) => Err(error.to_string()),
+        },
+    }
+}
+
+/// The locks come first.
+fn leftovers(recording: &Recording, explore: &Explore, checking: &Checking) -> Vec<Leftover> {
+    let is_only_restarted =
+        checking.comparison.is_none() && matches!(explore.check, Check::Restart(_));
+    let mut all = on_recorded_disk(recording);
+    // Such a search runs the program on each crash state anyway.
+    all.retain(|(path, _)| tmpdir::contains(path) || !is_only_restarted);
+    all.retain(|(path, _)| !checking.is_in_cache(path));
+    // Some programs take an empty lock for a free one, and others fail on it.
+    let inside = all.into_iter().flat_map(|(path, event)| {
+        let kills = BTreeSet::from([event + 1, filled_at(recording, path, event)]);
+        kills.into_iter().map(move |with_at| Leftover {
+            names: vec![path.replacen(tmpdir::NAME, "$TMPDIR", 1)],
+            with_at,
+            without_at: event,
+            temp_files: None,
+            is_draft: is_renamed(recording, path),
+        })
+    });
+    let kills = temp_files::kills(recording).into_iter();
+    let outside = kills.filter(|kill| !kill.files.is_empty());
+    let outside = outside.map(|kill| Leftover {
+        names: kill.names.clone(),
+        with_at: kill.at,
+        without_at: kill.at,
+        temp_files: Some(kill),
+        is_draft: false,
+    });
+    let mut leftovers = Vec::from_iter(outside.chain(inside));
+    leftovers.sort_by_key(|leftover| !leftover.has_lock());
+    leftovers
+}
+
+/// The number of events after which the program turns away from the entry that it creates at `creation`.
+fn filled_at(recording: &Recording, path: &str, creation: usize) -> usize {
+    let mut files = BTreeSet::from_iter(recording.events[creation].op.file());
+    let fills = |event: &&Event| match &event.op {
+        Op::Create {
+            path: inner, file, ..
+        } => Path::new(inner).starts_with(path) && files.insert(*file),
+        Op::Write { file, .. } | Op::SetLen { file, .. } | Op::Sync { file, .. } => {
+            files.contains(file)
+        }
+        Op::Mode { path: inner, .. } => Path::new(inner).starts_with(path),
+        _ => false,
+    };
+    let later = recording.events[creation + 1..].iter();
+    creation + 1 + later.take_while(fills).count()
+}
+
+fn is_renamed(recording: &Recording, path: &str) -> bool {
+    recording.events.iter().any(|event| match &event.op {
+        Op::Rename { from, .. } => from == path,
+        Op::Exchange { a, b } => a == path || b == path,
+        _ => false,
+    })
+}
+
+/// The first entry of each role that the program creates and removes again, with the event that creates it.
+fn on_recorded_disk(recording: &Recording) -> Vec<(&str, usize)> {
+    let mut removed = BTreeSet::new();
+    let mut created = Vec::new();
+    for (index, event) in recording.events.iter().enumerate().rev() {
+        match &event.op {
+            Op::Unlink { path } | Op::RemoveDir { path } => drop(removed.insert(&**path)),
+            Op::Rename { from, to } => {
+                // A lock may be prepared under another name.
+                if removed.contains(&**to) && is_lock(to) {
+                    created.push((&**to, index));
+                }
+                removed.insert(from);
+            }
+            Op::Create { path, .. }
+            | Op::CreateDir { path, .. }
+            | Op::Symlink { path, .. }
+            | Op::Fifo { path, .. }
+            | Op::Socket { path, .. }
+            | Op::Link { path, .. }
+                if removed.contains(&**path) =>
+            {
+                created.push((&**path, index));
+            }
+            _ => (),
+        }
+    }
+    created.reverse();
+    let mut roles = BTreeSet::new();
+    created.retain(|(path, _)| roles.insert(role(path)));
+    created
+}
+
+/// The roles of the lasting files that the recorded run has created or changed.
+fn saved_roles(
+    recording: &Recording,
+    end: &SimFs,
+    explore: &Explore,
+) -> Result<BTreeSet<String>, Trouble> {
+    let initial = files_of(&prepare(recording, explore.options.profile).map_err(Trouble::Play)?);
+    let lasting = files_of(end).into_iter();
+    let changed =
+        lasting.filter(|(path, kind)| *kind != Kind::Dir && initial.get(path) != Some(kind));
+    Ok(changed.map(|(path, _)| role(&path)).collect())
+}
+
+#[derive(PartialEq)]
+enum Outcome {
+    Works,
+    /// Only beside the leftover, with its error.
+    Fails(String),
+    /// Only beside the leftover, it ends as usual and leaves out a save.
+    Skips(String),
+    /// It fails without the leftover too.
+    CannotRun(String),
+    TooSlow,
+}
+
+struct Restarter<'a> {
+    executor: Executor<'a>,
+    program: &'a [OsString],
+    recording: &'a Recording,
+    /// See [`saved_roles`].
+    saved: BTreeSet<String>,
+    explore: &'a Explore,
+}
+
+struct Restart {
+    /// `None` if it ends like the recorded run.
+    failure: Option<String>,
+    has_timed_out: bool,
+    /// The roles of the files that it has created or changed.
+    saved: BTreeSet<String>,
+}
+
+impl Restart {
+    /// The outcome, if this run has to change files of the `expected` roles.
+    fn outcome(&self, expected: &BTreeSet<String>) -> Outcome {
+        match (&self.failure, expected.difference(&self.saved).next()) {
+            (Some(how), _) => Outcome::Fails(how.clone()),
+            (None, Some(role)) => {
+                Outcome::Skips(format!("it ends as usual, but does not save {role}"))
+            }
+            (None, None) => Outcome::Works,
+        }
+    }
+}
+
+impl Restarter<'_> {
+    fn outcome(&self, leftover: &Leftover) -> Result<Outcome, Trouble> {
+        let killed = |at| moment(self.recording, self.explore.options.profile, at);
+        let with = killed(leftover.with_at).map_err(Trouble::Play)?.disk;
+        let kill = leftover.temp_files.as_ref();
+        // The search needs most of the time.
+        let short_limit = self.explore.check_limit.min(self.explore.time / 8);
+        let mut expected = self.saved.clone();
+        let first = self.run(&with, kill, short_limit)?;
+        if first.outcome(&expected) == Outcome::Works {
+            return Ok(Outcome::Works);
+        }
+        let without = killed(leftover.without_at).map_err(Trouble::Play)?.disk;
+        let control = self.run(&without, /* kill */ None, short_limit)?;
+        match control.failure {
+            Some(_) if control.has_timed_out => return Ok(Outcome::TooSlow),
+            Some(how) => {
+                return Ok(Outcome::CannotRun(format!(
+                    "it fails without that too: {how}"
+                )));
+            }
+            None => expected.retain(|role| control.saved.contains(role)),
+        }
+        if first.outcome(&expected) == Outcome::Works {
+            return Ok(Outcome::Works);
+        }
+        // The first run may have met a busy machine, or may wait for a lock to expire.
+        let second = self.run(&with, kill, self.explore.check_limit)?;
+        Ok(second.outcome(&expected))
+    }
+
+    fn run(&self, disk: &SimFs, kill: Option<&Kill>, limit: Duration) -> Result<Restart, Trouble> {
+        let restarted = (self.executor).restart(self.program, self.recording, disk, kill, limit)?;
+        let end = restarted.run.end.as_ref();
+        let is_usual = end.is_some_and(|end| *end == End::Exit(0) || *end == self.recording.end);
+        let refusal = restarted.refusal.map(|refusal| format!("it {refusal}"));
+        Ok(Restart {
+            has_timed_out: end == Some(&End::Stopped),
+            failure: refusal.or((!is_usual).then_some(restarted.run.ending)),
+            saved: restarted.changed.iter().map(|path| role(path)).collect(),
+        })
+    }
+}
