@@ -49,6 +49,15 @@ pub enum Error {
     },
     #[error("{} is not a log directory: there is no hard state, no snapshot, no segment in it", path.display())]
     NotALog { path: PathBuf },
+    /// The member has stopped for good, because its state may differ from its cluster's. Its directory
+    /// opens no more. Under its old ID it can join again, with an empty directory and an empty membership.
+    #[error(
+        "{}: this member's history has forked from its peers', because a disk has lost entries: it \
+         may have committed entries that its peers never had. Move the directory away, and start the \
+         member as one that joins: its peers then repair it",
+        path.display()
+    )]
+    Forked { path: PathBuf },
     /// The caller broke the interface's rules (say, a gap between batches).
     #[error("wrong use of the store: {0}")]
     Misuse(&'static str),

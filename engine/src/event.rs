@@ -6,6 +6,7 @@
 use crate::entry::{EntryId, HardState, SnapshotMeta};
 use crate::ids::{Index, NodeId, Term};
 use crate::membership::Membership;
+use crate::repair::RepairEvent;
 use crate::report::Report;
 
 /// Which protocol is running. A phase begins before its first file operation and ends after its
@@ -184,4 +185,12 @@ pub enum Event {
         last_index: Index,
         last_term: Term,
     },
+    /// Damage was looked for or found, or a repair has made a step.
+    Repair(Box<RepairEvent>),
+}
+
+impl From<RepairEvent> for Event {
+    fn from(event: RepairEvent) -> Self {
+        Event::Repair(Box::new(event))
+    }
 }

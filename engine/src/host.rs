@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::event::Event;
 use crate::fs::Fs;
-use crate::repair::RepairEvent;
 
 /// The engine's only access to the outside. Production passes the real clock and the operating
 /// system's entropy; the simulator passes its own.
@@ -25,14 +24,6 @@ pub trait Env: Send + Sync {
     fn random(&self) -> u64;
     /// Sees every decision of the engine and the node, in order.
     fn observe(&self, event: Event);
-    /// Sees what a member finds damaged, and how it is repaired. By default, `observe` gets that as
-    /// the text of an [`Event::Decided`].
-    fn observe_repair(&self, event: RepairEvent) {
-        if !matches!(event, RepairEvent::Scrubbed { .. }) {
-            let what = event.to_string();
-            self.observe(Event::Decided { what });
-        }
-    }
     /// Whether to emit [`Event::Appended`]. It costs a checksum of each entry, so a host that does
     /// not use it should return `false`.
     fn wants_entries(&self) -> bool {

@@ -78,7 +78,6 @@ pub mod ids;
 pub mod inspect;
 pub mod job;
 mod knob;
-mod later_rule;
 mod log;
 mod membership;
 #[cfg(test)]
@@ -115,8 +114,6 @@ pub mod __private {
     #[cfg(feature = "sometimes")]
     pub use crate::defensive::take_branch;
     pub use crate::knob::Knob;
-    pub use crate::later_rule::LaterRule;
-    pub use crate::node::builder::ServerPreset;
     pub use crate::node::server_hooks::{
         can_query, forgive_backlog, hold_log, is_restoring, lend_for_queries, rank_successors,
         replaces_unchecked, snapshot_in,

@@ -278,18 +278,6 @@ fn regress_tells_which_expectation_was_missed() {
 }
 
 #[test]
-fn a_plan_that_misses_the_default_nodes_is_checked_on_those_of_its_bug() {
-    let shell = Shell::new();
-    let released = include_str!("../../seeds/snapshot-name-not-synced-raft-3.toml");
-    shell.put("a.toml", released);
-    assert_eq!(shell.json("regress .", 0)["passed"], 1);
-    shell.put("a.toml", &released.replace("{ mutant", "# { mutant"));
-    assert_eq!(shell.json("regress .", 1)["failures"][0]["got"], "vacuous");
-    shell.put("a.toml", &released.replace("nth=2", "nth=2000"));
-    assert_eq!(shell.json("regress .", 1)["failures"][0]["got"], "vacuous");
-}
-
-#[test]
 fn any_number_of_disks_may_go_bad_where_only_safety_is_asked() {
     let shell = Shell::new();
     let report = shell.json("run --first-seed 40 --seeds 5 --unbounded --twice", 0);

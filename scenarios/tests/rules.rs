@@ -72,7 +72,7 @@ fn a_pass_names_the_checks_that_could_not_run() {
         short_plan(&format!("plan 4\nscenario raft-3\n{node}"), keys).text("replay my.plan", 0)
     };
     assert!(text("", "").contains(": pass\n"));
-    assert!(text("node plain", "").contains(": pass; not checked: availability, repair\n"));
+    assert!(text("node plain", "").contains(": pass\n"));
     assert!(text("", "heal=nobody").contains(": pass; not checked: availability, convergence\n"));
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-use afterimage_engine::__private::LaterRule;
+use afterimage_engine::rule::Rule;
 
 use crate::net::Target;
 use crate::{NodeId, lock};
@@ -43,7 +43,7 @@ impl Addresses {
     /// and a peer may advertise an address that only it can reach. So those two take turns.
     pub fn target(&self, id: NodeId) -> Option<Target> {
         let mut known = vec![self.get(id)?];
-        if self.configured(id).is_none() && LaterRule::AddressesAreTriedInTurn.is_kept() {
+        if self.configured(id).is_none() && Rule::AddressesAreTriedInTurn.is_kept() {
             known.extend(lock(&self.advertised).get(&id).cloned());
             known.dedup();
         }

@@ -14,7 +14,7 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
-use afterimage_engine::__private::LaterRule;
+use afterimage_engine::rule::Rule;
 use tokio::sync::Notify;
 
 use crate::call::Answer;
@@ -83,14 +83,11 @@ impl Origin {
     fn mismatch(&self, other: &Origin) -> Option<[String; 2]> {
         let both = [self, other];
         let are_founders = both.iter().all(|origin| !origin.founders.is_empty());
-        if are_founders
-            && self.founders != other.founders
-            && LaterRule::FoundersAreCompared.is_kept()
-        {
+        if are_founders && self.founders != other.founders && Rule::FoundersAreCompared.is_kept() {
             return Some(both.map(|origin| format!("the founders {:?}", origin.founders)));
         }
         let ids = [self.cluster_id?, other.cluster_id?];
-        (ids[0] != ids[1] && LaterRule::ClusterIdsAreCompared.is_kept())
+        (ids[0] != ids[1] && Rule::ClusterIdsAreCompared.is_kept())
             .then(|| ids.map(|id| format!("the cluster ID {id:016x}")))
     }
 }
@@ -245,7 +242,7 @@ impl Cluster {
             is_restored(one.cluster_id)
                 && (one.mismatch(other).is_some() || other.founders.len() > 1)
         };
-        !self.is_used() && pairs.iter().any(differ) && LaterRule::JoinersFollowTheLeader.is_kept()
+        !self.is_used() && pairs.iter().any(differ) && Rule::JoinersFollowTheLeader.is_kept()
     }
 
     /// What this server must change to be of the peer's cluster, if it should.

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use afterimage_engine::node::NodeConfig;
+use afterimage_engine::node::NodeBuilder;
 use afterimage_engine::node::session::Limits;
 use afterimage_engine::repair::RepairOptions;
 use afterimage_engine::store::Options;
@@ -130,9 +130,9 @@ impl Config {
             operators_only: true,
             election_timeout: Duration::from_secs(1),
             snapshot_every: 100_000,
-            snapshot_bytes: 256 << 20,
+            snapshot_bytes: NodeBuilder::SNAPSHOT_BYTES,
             commit_every: 10_000,
-            backlog_max: 8192,
+            backlog_max: NodeBuilder::BACKLOG_MAX,
             append_bytes_max: 1 << 20,
             clients_max: 1024,
             store: Options {
@@ -198,18 +198,25 @@ impl Config {
         options
     }
 
-    pub(crate) fn for_node(&self, founders: &[NodeId]) -> NodeConfig {
-        NodeConfig {
-            raft: raft::Config {
-                id: self.id,
-                membership: Membership::of(founders.iter().copied()),
-                election_ticks: ELECTION_TICKS,
-                heartbeat_ticks: HEARTBEAT_TICKS,
-                append_bytes_max: self.append_bytes_max,
-                ..raft::Config::default()
-            },
-            store: self.store.clone(),
-            snapshot_every: self.snapshot_every,
+    pub(crate) fn for_node(&self, founders: &[NodeId]) -> NodeBuilder {
+        NodeBuilder::new(self.for_raft(founders))
+            .store(self.store.clone())
+            .snapshot_every(self.snapshot_every)
+            .follow_space(self.snapshot_bytes)
+            .repair_itself(self.repair_options())
+            .session_limits(self.answers)
+            .lend_machine(self.backlog_max)
+            .lend_reads()
+    }
+
+    fn for_raft(&self, founders: &[NodeId]) -> raft::Config {
+        raft::Config {
+            id: self.id,
+            membership: Membership::of(founders.iter().copied()),
+            election_ticks: ELECTION_TICKS,
+            heartbeat_ticks: HEARTBEAT_TICKS,
+            append_bytes_max: self.append_bytes_max,
+            ..raft::Config::default()
         }
     }
 }
@@ -326,4 +333,22 @@ pub(crate) fn validate_address(address: &str) -> Result<(), String> {
         Some((host, port)) if is_host(host) && port.parse::<u16>().is_ok() => Ok(()),
         _ => Err(format!("the address {address:?} is not `host:port`")),
     }
+}
+
+#[test]
+fn the_default_node_is_the_one_that_the_simulator_runs() {
+    let config = Config::new("test", NodeId(1), "dir", [(NodeId(1), "localhost:1")]);
+    // A plan chooses these, and the length of a tick, from which the scrub's bytes for each follow.
+    let mut repair = RepairOptions::default();
+    repair.scrub_bytes_per_tick = config.repair_options().scrub_bytes_per_tick;
+    let simulated = NodeBuilder::new(config.for_raft(&[]))
+        .store(config.store.clone())
+        .snapshot_every(config.snapshot_every)
+        .repair_itself(repair)
+        .lend_machine(NodeBuilder::BACKLOG_MAX)
+        .lend_reads();
+    assert_eq!(
+        format!("{:?}", config.for_node(&[])),
+        format!("{simulated:?}")
+    );
 }

@@ -100,7 +100,9 @@ impl Error {
     /// The engine can't name the server's settings in its remedy.
     pub(crate) fn or_diverged(self, dir: &Path) -> Error {
         match self {
-            Error::Store(error) if error.is_divergence() => Error::Diverged { dir: dir.into() },
+            Error::Store(afterimage_engine::Error::Forked { .. }) => {
+                Error::Diverged { dir: dir.into() }
+            }
             other => other,
         }
     }

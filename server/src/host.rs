@@ -30,6 +30,27 @@ impl ServerEnv {
             kept_as.display()
         );
     }
+
+    fn observe_repair(&self, event: &RepairEvent) {
+        let (node, counters) = (self.id.0, &self.counters);
+        match *event {
+            RepairEvent::Scrubbed { bytes, .. } => return counters.scrubbed_bytes.add(bytes),
+            RepairEvent::SetAside { .. } => counters.damaged_files.add(1),
+            RepairEvent::InDoubt { .. } => counters.repairs_begun.add(1),
+            RepairEvent::Repaired => counters.repairs_done.add(1),
+            RepairEvent::Fetched { first, last, .. } => {
+                counters.entries_fetched.add(last - first + 1);
+            }
+            _ => {}
+        }
+        match event {
+            RepairEvent::Repaired
+            | RepairEvent::Fetched { .. }
+            | RepairEvent::BeganEmpty
+            | RepairEvent::CaughtUp => info!(node, "{event}"),
+            _ => warn!(node, "{event}"),
+        }
+    }
 }
 
 impl Env for ServerEnv {
@@ -74,33 +95,9 @@ impl Env for ServerEnv {
                 warn!(node, "writes wait for disk space or a file descriptor");
             }
             Event::Durable { .. } => self.is_out_of_space.store(false, Relaxed),
+            Event::Repair(event) => self.observe_repair(&event),
             Event::PutOff { why } => warn!(node, "background work is deferred: {why}"),
             _ => {}
-        }
-    }
-
-    fn observe_repair(&self, event: RepairEvent) {
-        let (node, counters) = (self.id.0, &self.counters);
-        match event {
-            RepairEvent::Scrubbed { bytes, .. } => return counters.scrubbed_bytes.add(bytes),
-            RepairEvent::SetAside { .. } => counters.damaged_files.add(1),
-            RepairEvent::InDoubt { .. } => counters.repairs_begun.add(1),
-            RepairEvent::Repaired => counters.repairs_done.add(1),
-            RepairEvent::Fetched { first, last, .. } => {
-                counters.entries_fetched.add(last - first + 1);
-            }
-            _ => {}
-        }
-        match event {
-            RepairEvent::Repaired
-            | RepairEvent::Fetched { .. }
-            | RepairEvent::BeganEmpty
-            | RepairEvent::CaughtUp => info!(node, "{event}"),
-            _ => warn!(node, "{event}"),
-        }
-        if let Some(observer) = &self.observer {
-            let what = event.to_string();
-            (observer.0)(&Event::Decided { what });
         }
     }
 

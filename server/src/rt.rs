@@ -154,8 +154,8 @@ mod platform {
     use std::path::Path;
     use std::sync::Arc;
 
-    use afterimage_engine::__private::LaterRule;
     use afterimage_engine::fs::{File, Fs};
+    use afterimage_engine::rule::Rule;
     pub use afterimage_madsim::__private::compute_on_disk as compute;
     use afterimage_madsim::__private::reads;
     pub use afterimage_madsim::{blocking, disk, disk as read_only_disk};
@@ -186,7 +186,7 @@ mod platform {
     pub fn without_reads<T>(work: impl FnOnce() -> T) -> T {
         let (before, value) = (reads(), work());
         // That seeded bug is to show by the harm that it does.
-        let is_checked = LaterRule::MachinesRunOutsideTheNode.is_kept();
+        let is_checked = Rule::MachinesRunOutsideTheNode.is_kept();
         assert!(
             reads() == before || !is_checked,
             "a file is read under the core's lock"

@@ -4,7 +4,7 @@ pub use crate::campaign::chance::{FALSE_ALARM_MAX, ShareLimit};
 pub use crate::campaign::scenario::SHARES;
 pub use crate::campaign::seeds::Source;
 pub use crate::execute::abort::{note_failure, set_program_name};
-pub use crate::execute::caught::{is_caught, on_nodes_of};
+pub use crate::execute::caught::is_caught;
 pub use crate::execute::{Budgets, Runner, SeedRun, fingerprint};
 pub use crate::explain::Explained;
 use crate::generate::{self, UnknownScenario};

@@ -176,17 +176,15 @@ fn a_removed_member_is_told_even_if_it_was_away() {
 #[cfg(feature = "mutants")]
 #[test]
 fn a_probe_that_waits_for_a_sync_is_not_sent_again() {
-    use afterimage_engine::__private::LaterRule;
+    use afterimage_engine::rule::Rule;
 
     let most_sends = || {
         let plan = "plan 1\nscenario raft-3\ncluster duration_ms=3000 snapshot_every=9999\n\
                     net latency_us=5000..5000\nworkload clients=1 think_ms_max=100\n\
                     s1 @500 transfer n1\ns2 @1000 kill n3 down=1000\n\
-                    s3 @2020 slow n3 factor=200 for=2000";
-        // The times of the steps fit nodes that need no handshake after their start.
-        let bug = mutants::find("stalled-leader-stays").unwrap();
+                    s3 @2055 slow n3 factor=200 for=2000";
         let options = RunOptions::default().traced(Detail::Story);
-        let plan = afterimage_sim::__private::on_nodes_of(&plan.parse().unwrap(), bug);
+        let plan = plan.parse().unwrap();
         let trace = Runner::new(None).run_here(&plan, &options).trace.unwrap();
         let mut sends = std::collections::BTreeMap::new();
         for line in trace
@@ -199,7 +197,7 @@ fn a_probe_that_waits_for_a_sync_is_not_sent_again() {
         sends.into_values().max().unwrap()
     };
     assert!(most_sends() <= 2);
-    let _bug = LaterRule::ProbesAreRepeatedEmpty.broken();
+    let _bug = Rule::ProbesAreRepeatedEmpty.broken();
     assert!(most_sends() > 2);
 }
 
@@ -208,7 +206,7 @@ fn a_probe_that_waits_for_a_sync_is_not_sent_again() {
 #[cfg(feature = "mutants")]
 #[test]
 fn a_member_that_can_store_no_vote_promises_none() {
-    use afterimage_engine::__private::LaterRule;
+    use afterimage_engine::rule::Rule;
 
     let promises = || {
         let plan = "plan 1\nscenario raft-3\ncluster duration_ms=4000\ns1 @500 transfer n1\n\
@@ -227,7 +225,7 @@ fn a_member_that_can_store_no_vote_promises_none() {
         stalled.lines().any(is_promise)
     };
     assert!(!promises());
-    let _bug = LaterRule::StalledMembersPromiseNoVote.broken();
+    let _bug = Rule::StalledMembersPromiseNoVote.broken();
     assert!(promises());
 }
 
@@ -235,14 +233,14 @@ fn a_member_that_can_store_no_vote_promises_none() {
 #[cfg(feature = "mutants")]
 #[test]
 fn no_leader_is_elected_unless_the_learner_with_the_newest_log_stands_in() {
-    use afterimage_engine::__private::LaterRule;
+    use afterimage_engine::rule::Rule;
     use afterimage_sim::__private::StoredPlan;
 
     let file = include_str!("../../seeds/learner-has-the-newest-log.toml");
     let plan = file.parse::<StoredPlan>().unwrap().plan;
     let run = || Runner::new(None).run_here(&plan, &RunOptions::default());
     assert_eq!(run().verdict, Verdict::Pass);
-    let _bug = LaterRule::LearnersStandIn.broken();
+    let _bug = Rule::LearnersStandIn.broken();
     assert_eq!(run().verdict.to_string(), "fail(converges)");
 }
 

@@ -178,7 +178,7 @@ fn an_empty_disk_needs_no_witness_and_excuses_no_loss() {
     let plan = "plan 4\nscenario repair\nseed 1\ncluster duration_ms=3000\n\
         s1 @0 partition n3 for=1500\ns2 @1500 partition n1 for=1400\ns3 @1500 wipe n2\n";
     run(plan, false);
-    for bug in ["damaged-vote-ignored", "wiped-member-votes"] {
+    for bug in ["identity-reused", "wiped-member-votes"] {
         let verdict = run_with_bug(plan, bug).verdict;
         assert!(matches!(verdict, Verdict::Fail(_)), "{bug}: {verdict:?}");
     }

@@ -55,7 +55,7 @@ fn blocks(text: &str, head: &str) -> String {
 #[test]
 fn each_public_call_of_a_store_and_a_node_is_made() {
     // These only return a field, or hand on to a call that is made.
-    let trivial = "dir hinter preparer into_machine leader machine outputs check_message";
+    let trivial = "dir hinter preparer into_machine leader machine";
     let engine = source("engine/src");
     let methods =
         blocks(&engine, "impl Store {") + &blocks(&engine, "impl<S: StateMachine> Node<S> {");
@@ -84,7 +84,7 @@ fn each_option_and_each_knob_is_drawn() {
         .flat_map(|seed| ["store", "dense"].map(|it| draw(it, seed)))
         .collect();
     let engine = source("engine/src");
-    let fields = ["Options", "RepairOptions", "Config", "NodeConfig"]
+    let fields = ["Options", "RepairOptions", "Config"]
         .map(|it| blocks(&engine, &format!("pub struct {it} {{")))
         .concat();
     for option in names(&fields, "pub ")
@@ -92,7 +92,6 @@ fn each_option_and_each_knob_is_drawn() {
         .chain(Knob::ALL.map(Knob::name))
     {
         let key = match option {
-            "raft" | "store" => "cluster",
             "id" | "membership" => "nodes",
             "trailing_entries" => "trail_entries",
             "accept_bad_slot" => "strict_slots",
@@ -107,8 +106,8 @@ fn each_option_and_each_knob_is_drawn() {
 
 #[test]
 fn each_threshold_of_kilobytes_has_a_knob() {
-    // The first two are limits of the format. Small runs cross the others.
-    let fixed = "ENTRY_BYTES_MAX MEMBERSHIP_BYTES_MAX BYTES_PER_PLACE PAGE PIECE STACK_BUFFER";
+    // The first two are limits of the format. Small runs cross the others, or a plan sets them.
+    let fixed = "ENTRY_BYTES_MAX MEMBERSHIP_BYTES_MAX BYTES_PER_PLACE PAGE PIECE STACK_BUFFER SNAPSHOT_BYTES";
     let engine = source("engine/src");
     let sizes: String = engine
         .lines()

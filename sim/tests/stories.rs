@@ -2,14 +2,12 @@
 //!
 //! With each of `SEEDS`, a story must pass, and its trace must have the expected lines in order
 //! (`n1` is a node, `s5` a step of the plan). It must also fail with the planted bug (*mutant*) that
-//! it was written for. All this holds on the server's nodes and on plain ones. Where those take
-//! another course, they have a plan of their own in `plain_stories`. A shortened trace of seed 1 on
-//! plain nodes is an insta snapshot.
+//! it was written for. A shortened trace of seed 1 is an insta snapshot.
 
 use afterimage_sim::mutants;
 use afterimage_sim::plan::{FullPlan, NamedPlan};
 use afterimage_sim::report::RunReport;
-use afterimage_sim::run::{Detail, RunOptions, run_fresh};
+use afterimage_sim::run::{Detail, RunOptions};
 use afterimage_sim::runner::Runner;
 use afterimage_sim::verdict::Verdict;
 
@@ -34,26 +32,11 @@ fn words(line: &str) -> String {
     words.filter(is_no_op_number).collect::<Vec<_>>().join(" ")
 }
 
-fn on_servers(name: &str) -> FullPlan {
+fn story(name: &str) -> FullPlan {
     let plan = NamedPlan::story(name).expect("a story").full_plan();
     assert_eq!(plan.node, afterimage_sim::plan::NodeSetup::server());
     assert_eq!(plan.base.scenario, name);
     plan
-}
-
-fn on_plain_nodes(name: &str) -> FullPlan {
-    let own = match name {
-        "corrupt-follower" => include_str!("plain_stories/corrupt-follower.plan"),
-        "leader-disk-full" => include_str!("plain_stories/leader-disk-full.plan"),
-        "missed-purge" => include_str!("plain_stories/missed-purge.plan"),
-        "save-during-transfer" => include_str!("plain_stories/save-during-transfer.plan"),
-        _ => {
-            let mut plan = on_servers(name);
-            plan.node.plain = true;
-            return plan;
-        }
-    };
-    own.parse().expect("a plan")
 }
 
 fn run(plan: &FullPlan, seed: u64) -> RunReport {
@@ -77,21 +60,16 @@ fn check_course(plan: &FullPlan, expected: &[Expected]) {
     }
 }
 
-/// For a story that takes the same course on both kinds of nodes.
-#[track_caller]
-fn check(name: &str, expected: &[Expected], members: &[&str], files: Option<&str>) {
-    check_course(&on_servers(name), expected);
-    check_plain(name, expected, members, files);
-}
-
 /// Runs the story `name` and checks its trace. The insta snapshot shows only these `members`, and
 /// file operations only if a fault hit them or their line contains `files`.
 #[track_caller]
-fn check_plain(name: &str, expected: &[Expected], members: &[&str], files: Option<&str>) {
-    let plan = on_plain_nodes(name);
+fn check(name: &str, expected: &[Expected], members: &[&str], files: Option<&str>) {
+    let plan = story(name);
     check_course(&plan, expected);
     let report = run(&plan, 1);
-    let again = run_fresh(&report.resolved, RunOptions::default());
+    let again = Runner::new(None)
+        .for_plan(&plan)
+        .run_with(&report.resolved, RunOptions::default());
     assert_eq!(again.digest, report.digest, "{name} replays differently");
     let trace = shorten(&report.trace.expect("asked for"), members, files);
     let mut settings = insta::Settings::clone_current();
@@ -144,7 +122,13 @@ const ROUTINE_EVENTS: [&str; 11] = [
     "recovered",
     "vote",
 ];
-const ROUTINE_MESSAGES: [&str; 4] = ["heartbeat", "heartbeat-reply", "pre-vote", "pre-vote-reply"];
+const ROUTINE_MESSAGES: [&str; 5] = [
+    "hello",
+    "heartbeat",
+    "heartbeat-reply",
+    "pre-vote",
+    "pre-vote-reply",
+];
 
 fn shorten(trace: &str, members: &[&str], files: Option<&str>) -> String {
     let mut kept = String::new();
@@ -250,34 +234,11 @@ fn missed_purge() {
         Then("n3 installed"),
         Then("n3 commit"),
     ];
-    check_plain("missed-purge", &expected, &["n3"], Some("snapshot"));
-    check_course(&on_servers("missed-purge"), &expected);
+    check("missed-purge", &expected, &["n3"], Some("snapshot"));
 }
 
 #[test]
 fn leader_crash_before_sync() {
-    let expected = [
-        Then("step s6 n1: power cut armed"),
-        Then("n1 write log-"),
-        Then("n2 durable"),
-        Not("n1 commit"),
-        Then("n1 receive n2 append-accepted"),
-        Not("n1 commit"),
-        // The power is cut between the write and its sync, and data is lost.
-        Not("n1 sync log-"),
-        Then("n1 sync log-1.1 CRASH before"),
-        Then("n1 CRASH lost=3 kept=0"),
-        Then("step s9 n2: cut off"),
-        Then("n3 role leader term=2"),
-        Then("n3 commit"),
-        Then("n2 truncated"),
-    ];
-    check_plain(
-        "leader-crash-before-sync",
-        &expected,
-        &["n1", "n2", "n3"],
-        Some("log-"),
-    );
     // A member first allocates space, so its write comes only after the follower's answer.
     let expected = [
         Then("step s6 n1: power cut armed"),
@@ -291,31 +252,16 @@ fn leader_crash_before_sync() {
         Then("n3 commit"),
         Then("n2 truncated"),
     ];
-    check_course(&on_servers("leader-crash-before-sync"), &expected);
+    check(
+        "leader-crash-before-sync",
+        &expected,
+        &["n1", "n2", "n3"],
+        Some("log-"),
+    );
 }
 
 #[test]
 fn save_during_transfer() {
-    let expected = [
-        Then("n1 saved snapshot=1/10"),
-        Then("n1 purged"),
-        Then("n1 send n3 snapshot term=1 snapshot=1/10 @0"),
-        Then("n1 send n3 snapshot term=1 snapshot=1/10 @128"),
-        Not("n3 installed"),
-        Then("n1 saved"),
-        Not("n3 installed"),
-        Then("n1 purged"),
-        // The old snapshot is sent to its end. Because of the purge, the new one must follow.
-        Then("n3 installed snapshot=1/10"),
-        Then("n1 send n3 snapshot term=1"),
-        Then("n3 installed snapshot=1/"),
-    ];
-    check_plain(
-        "save-during-transfer",
-        &expected,
-        &["n1", "n3"],
-        Some("snapshot"),
-    );
     let expected = [
         Then("n1 saved snapshot=1/2"),
         Then("step s7"),
@@ -329,7 +275,12 @@ fn save_during_transfer() {
         Then("n1 send n3 snapshot term=1"),
         Then("n3 installed snapshot=1/"),
     ];
-    check_course(&on_servers("save-during-transfer"), &expected);
+    check(
+        "save-during-transfer",
+        &expected,
+        &["n1", "n3"],
+        Some("snapshot"),
+    );
 }
 
 #[test]
@@ -396,17 +347,6 @@ fn late_answer() {
 #[test]
 fn corrupt_follower() {
     let expected = [
-        Then("step s3 n3: rot in log-"),
-        Then("n3 CRASH"),
-        Not("n3 up"),
-        Then("n3 refused"),
-        Not("n3 up"),
-        Then("n1 commit"),
-        Not("n3 up"),
-        Then("converged after"),
-    ];
-    check_plain("corrupt-follower", &expected, &["n3"], None);
-    let expected = [
         Then("step s6 n3: a bit flips"),
         Then("n3 decide this member may have lost entries"),
         Not("n2 role leader"),
@@ -415,7 +355,7 @@ fn corrupt_follower() {
         Then("n3 commit"),
         Then("converged after"),
     ];
-    check_course(&on_servers("corrupt-follower"), &expected);
+    check("corrupt-follower", &expected, &["n3"], None);
 }
 
 #[test]
@@ -426,7 +366,7 @@ fn stale_read() {
         Then("step s7"),
         Then("n1 commit"),
     ];
-    check_course(&on_servers("stale-read"), &expected);
+    check_course(&story("stale-read"), &expected);
 }
 
 #[test]
@@ -440,11 +380,9 @@ fn abandoned_snapshot() {
         Then("n3 durable"),
         Then("converged after"),
     ];
-    check_course(&on_servers("abandoned-snapshot"), &expected);
-    check_course(&on_plain_nodes("abandoned-snapshot"), &expected);
+    check_course(&story("abandoned-snapshot"), &expected);
 }
 
-/// Only for the server's nodes: a plain one can't be wiped.
 #[test]
 fn missed_repair() {
     let expected = [
@@ -455,7 +393,7 @@ fn missed_repair() {
         Not("n3 decide the directory was wiped"),
         Then("converged after"),
     ];
-    check_course(&on_servers("missed-repair"), &expected);
+    check_course(&story("missed-repair"), &expected);
 }
 
 #[test]
@@ -466,7 +404,7 @@ fn a_follower_that_drops_its_pieces_takes_the_next_leaders() {
         Then("n3 receive n2 snapshot"),
         Then("converged after"),
     ];
-    check_course(&on_servers("dropped-piece"), &expected);
+    check_course(&story("dropped-piece"), &expected);
 }
 
 #[test]
@@ -478,22 +416,21 @@ fn a_term_that_waits_for_an_install_is_stored_when_that_fails() {
         Then("n3 put_off"),
         Then("n3 hard_state term=2"),
     ];
-    check_course(&on_servers("failed-install"), &expected);
-    check_course(&on_plain_nodes("failed-install"), &expected);
+    check_course(&story("failed-install"), &expected);
 }
 
 #[test]
 fn a_save_that_fails_is_repeated() {
     let expected = [Not("n1 saved"), Then("n1 put_off"), Then("n1 saved")];
-    check_course(&on_servers("failed-save"), &expected);
+    check_course(&story("failed-save"), &expected);
 }
 
 #[cfg(feature = "mutants")]
 #[test]
 fn each_kills_its_mutant() {
     use afterimage_sim::verdict::Invariant::{self, *};
-    // Recovery is also tried on a copy of the disk, so either rule may catch the bug first.
-    const RECOVERY: &[Invariant] = &[RecoveryAvailable, RecoveryIdempotent];
+    // A member starts in spite of the damage, and may then be in doubt without a cause.
+    const DAMAGE: &[Invariant] = &[CorruptionReported, AckedDurable, RecoveryIdempotent];
     let written_for: [(&str, &str, &[Invariant]); 15] = [
         ("figure-8", "commit-old-term", &[LeaderCompleteness]),
         (
@@ -512,12 +449,12 @@ fn each_kills_its_mutant() {
             "sends-purged-snapshot",
             &[Converges],
         ),
-        ("crash-in-install", "snapshot-renamed-before-sync", RECOVERY),
-        ("leader-disk-full", "hole-after-failed-write", RECOVERY),
+        ("crash-in-install", "snapshot-renamed-before-sync", DAMAGE),
+        ("leader-disk-full", "hole-after-failed-write", DAMAGE),
         (
             "corrupt-follower",
-            "cut-durable-record",
-            &[CorruptionReported],
+            "votes-by-shortened-log",
+            &[CorruptionReported, LeaderCompleteness],
         ),
         ("late-answer", "old-answer-counts", &[StateMachineSafety]),
         (
@@ -535,7 +472,8 @@ fn each_kills_its_mutant() {
     for story in afterimage_sim::plan::STORIES {
         assert!(names.contains(&story.name), "{} has no mutant", story.name);
     }
-    let check = |plan: FullPlan, mutant, invariants: &[Invariant]| {
+    for (name, mutant, invariants) in written_for {
+        let plan = story(name);
         let bug = mutants::find(mutant).expect("a mutant");
         for seed in SEEDS {
             let report = run_with(&plan, seed, RunOptions::with_mutant(Some(bug)));
@@ -543,24 +481,5 @@ fn each_kills_its_mutant() {
             let violation = report.violation;
             assert!(fails, "{plan}with {mutant}, seed {seed}: {violation:?}");
         }
-    };
-    for (story, mutant, invariants) in written_for {
-        if !["missed-repair", "dropped-piece", "failed-save"].contains(&story) {
-            check(on_plain_nodes(story), mutant, invariants);
-        }
-        let (mutant, invariants): (_, &[_]) = match story {
-            // A member takes no flipped bit for a torn write, so it needs no proof of durability.
-            "corrupt-follower" => (
-                "votes-by-shortened-log",
-                &[CorruptionReported, LeaderCompleteness],
-            ),
-            // A member starts in spite of the damage, and may then be in doubt without a cause.
-            "crash-in-install" | "leader-disk-full" => (
-                mutant,
-                &[CorruptionReported, AckedDurable, RecoveryIdempotent],
-            ),
-            _ => (mutant, invariants),
-        };
-        check(on_servers(story), mutant, invariants);
     }
 }

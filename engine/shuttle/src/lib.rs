@@ -30,7 +30,6 @@ mod engine {
     pub mod inspect;
     pub mod job;
     pub mod knob;
-    pub mod later_rule;
     pub mod log;
     pub mod membership;
     pub mod node;

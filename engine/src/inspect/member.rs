@@ -31,7 +31,7 @@ pub struct Member {
     pub accepts_loss: bool,
     /// [`Inspector::accept_loss`] would change it: it is in doubt, and has no consent yet.
     pub lacks_consent: bool,
-    /// It opens no more: see [`Error::is_divergence`].
+    /// It opens no more: see [`Error::Forked`].
     pub is_diverged: bool,
 }
 
@@ -130,8 +130,8 @@ impl Inspector {
     ///
     /// # Errors
     ///
-    /// [`Error::Misuse`] unless the file `member` is there and intact; [`Error::Io`], also for a
-    /// [divergence](Error::is_divergence).
+    /// [`Error::Misuse`] unless the file `member` is there and intact; [`Error::Forked`];
+    /// [`Error::Io`].
     pub fn accept_loss(&self, _env: &dyn Env) -> Result<()> {
         let Some((mut file, Some(mut memory))) = self.read_member()? else {
             return Err(Error::Misuse(
@@ -139,7 +139,9 @@ impl Inspector {
             ));
         };
         if memory.is_diverged {
-            return Err(Error::divergence(self.dir.path()));
+            return Err(Error::Forked {
+                path: self.dir.path().into(),
+            });
         }
         memory.consent();
         run_now(file.write(&self.dir, &memory))

@@ -27,7 +27,7 @@ pub(super) struct Bounds {
     pub has_late_witnesses: bool,
     /// A stated limit: `member` may have the last copy of the nonce of entries that were set aside.
     pub spares_last_nonce: bool,
-    /// Envelopes name their sender's members. Those of release 0.1.3 do not.
+    /// Envelopes name their sender's members. Without that, a search tests the wait for unknown peers alone.
     pub names_members: bool,
 }
 

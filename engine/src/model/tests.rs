@@ -79,7 +79,7 @@ mod seeded {
     use super::*;
     use crate::model::counterexample::Counterexample;
     use crate::model::safety::Violation;
-    use crate::rule::{Broken, all};
+    use crate::rule::{Broken, Rule};
 
     fn find(_broken: Broken, bounds: Bounds) -> Counterexample {
         let outcome = Search::new(bounds).run();
@@ -92,7 +92,7 @@ mod seeded {
             #[test]
             #[allow(non_snake_case)]
             fn $rule() {
-                let found = find(all::$rule.broken(), $bounds);
+                let found = find(Rule::$rule.broken(), $bounds);
                 assert!(matches!(found.violation, Violation::$violation { .. }), "{found}");
             }
         )*};
@@ -155,7 +155,7 @@ mod seeded {
     #[test]
     fn a_wiped_joiner_and_a_reused_id_need_the_doubt_of_an_empty_directory_too() {
         for bounds in [WIPED_JOINER, REUSED_ID] {
-            let found = find(all::LostVotesAreDoubted.broken(), bounds);
+            let found = find(Rule::LostVotesAreDoubted.broken(), bounds);
             assert!(
                 matches!(found.violation, Violation::IncompleteLeader { .. }),
                 "{found}"
@@ -165,7 +165,7 @@ mod seeded {
 
     #[test]
     fn the_documentation_shows_a_real_counterexample() {
-        let found = find(all::PromisesNameTheirTerm.broken(), ROLLBACK_OVER_TAIL);
+        let found = find(Rule::PromisesNameTheirTerm.broken(), ROLLBACK_OVER_TAIL);
         let page = include_str!("../../../docs/model-checking.md");
         assert!(
             page.contains(&format!("```text\n{found}\n```")),

@@ -13,7 +13,6 @@ use crate::error::Result;
 use crate::knob::{Knob, Limit};
 use crate::raft::{Body, Message};
 use crate::repair::Envelope;
-use crate::repair::envelope::Uncompared;
 use crate::rule::rule;
 
 use super::{Node, StateMachine};
@@ -62,25 +61,19 @@ impl<S: StateMachine> Node<S> {
             && rule!(BacklogsAreBounded)
     }
 
-    pub(super) fn holds_appends(&self) -> bool {
-        !self.backlog.held.is_empty() || self.is_backlog_full()
+    /// Whether the envelope has to wait for the state machine, if its content counts.
+    pub(super) fn must_hold(&self, envelope: &Envelope) -> bool {
+        let body = envelope.message().map(|message| &message.body);
+        matches!(body, Some(Body::Append { .. }))
+            && (!self.backlog.held.is_empty() || self.is_backlog_full())
     }
 
-    /// Returns the message, unless it has to wait for the state machine.
-    pub(super) fn admit(&mut self, message: Message, outline: Uncompared) -> Option<Message> {
-        let is_append = matches!(message.body, Body::Append { .. });
-        if !is_append || !self.holds_appends() {
-            return Some(message);
-        }
-        self.raft.answer_held(&message, self.backlog.held_ticks);
+    pub(super) fn hold(&mut self, append: &Message, envelope: Envelope) {
+        self.raft.answer_held(append, self.backlog.held_ticks);
         // Any more are repetitions, or will be repeated.
-        if self.backlog.held.len() < self.settings.config.raft.inflight_max {
-            self.backlog.held.push_back(Envelope {
-                outline,
-                ..message.into()
-            });
+        if self.backlog.held.len() < self.settings.raft.inflight_max {
+            self.backlog.held.push_back(envelope);
         }
-        None
     }
 
     /// Passes the messages that have waited to the core, as far as there is room.
@@ -92,7 +85,7 @@ impl<S: StateMachine> Node<S> {
             // The message was checked against an earlier state.
             if self.is_of_own_history(&envelope)
                 && let Some(message) = envelope.into_message()
-                && self.check_message(&message)?.is_ok()
+                && self.check_content(&message)?.is_ok()
             {
                 let entropy = self.host.env.random();
                 self.raft.step(message, &self.store, entropy)?;

@@ -4,88 +4,82 @@ use std::path::Path;
 
 use super::replica::{Replica, Restore};
 use super::session::Limits;
-use super::{Node, NodeConfig, StateMachine};
+use super::{Node, StateMachine};
 use crate::error::Result;
 use crate::host::Host;
 use crate::job::{Job, yield_now};
 use crate::membership::Membership;
-use crate::raft::Raft;
+use crate::raft::{self, Raft};
 use crate::recovery::Role;
 use crate::repair::RepairOptions;
 use crate::repair::aside::Aside;
 use crate::rule::rule;
-use crate::store::{Report, Store};
+use crate::store::{Options, Report, Store};
 
-/// Opens a [`Node`] with settings that a [`NodeConfig`] has no field for. Each is off until its
-/// method is called, so a host that knows none of them keeps its behaviour.
+/// A snapshot transfer is abandoned after this many election timeouts without activity.
+const TRANSFER_IDLE_ELECTIONS: u32 = 10;
+
+/// Opens a [`Node`]. No setting switches off a guarantee.
+///
+/// ```
+/// # use afterimage_engine::{Host, Membership, NodeId, Result, raft};
+/// # use afterimage_engine::node::{NodeBuilder, StateMachine};
+/// # fn open(host: Host, machine: impl StateMachine, is_first_start: bool) -> Result<()> {
+/// let config = raft::Config {
+///     id: NodeId(1),
+///     membership: Membership::of([1, 2, 3].map(NodeId)),
+///     ..raft::Config::default()
+/// };
+/// let builder = NodeBuilder::new(config).may_found(is_first_start);
+/// let (node, report) = builder.open(host, "raft".as_ref(), machine).run()?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone)]
 pub struct NodeBuilder {
-    pub(super) config: NodeConfig,
-    pub(super) backlog_max: Option<u64>,
-    pub(super) keeps_serving: bool,
-    pub(super) lends_reads: bool,
-    snapshot_bytes: Option<u64>,
+    pub(super) raft: raft::Config,
+    pub(super) store: Options,
+    pub(super) snapshot_every: u64,
+    snapshot_bytes: u64,
     session_limits: Limits,
-    pub(super) repair: Option<RepairOptions>,
+    pub(super) repair: RepairOptions,
     may_found: bool,
-}
-
-/// The node that `afterimage-server` runs, and that the simulator therefore runs by default.
-///
-/// A new switch of [`NodeBuilder`] is turned on in [`ServerPreset::builder`]. If it has a setting,
-/// that is a field here, and neither of the two compiles without it.
-#[derive(Debug, Clone, Copy)]
-pub struct ServerPreset {
-    pub backlog_max: u64,
-    pub snapshot_bytes: u64,
-    pub repair: RepairOptions,
-    pub session_limits: Limits,
-    /// Off only for a plan that asks for it, or that is older than this switch.
-    pub lends_reads: bool,
-}
-
-/// Tests hold the defaults of both the server and the simulator to this.
-impl Default for ServerPreset {
-    fn default() -> Self {
-        ServerPreset {
-            backlog_max: 8192,
-            snapshot_bytes: 256 << 20,
-            repair: RepairOptions::default(),
-            session_limits: Limits::DEFAULT,
-            lends_reads: true,
-        }
-    }
-}
-
-impl ServerPreset {
-    pub fn builder(self, config: NodeConfig) -> NodeBuilder {
-        let builder = NodeBuilder::new(config)
-            .keep_serving()
-            .lend_machine(self.backlog_max)
-            .follow_space(self.snapshot_bytes)
-            .repair_itself(self.repair)
-            .session_limits(self.session_limits);
-        if self.lends_reads {
-            builder.lend_reads()
-        } else {
-            builder
-        }
-    }
+    pub(super) backlog_max: Option<u64>,
+    pub(super) lends_reads: bool,
 }
 
 impl NodeBuilder {
-    /// The settings of [`Node::open`].
-    pub fn new(config: NodeConfig) -> Self {
+    /// The default of [`NodeBuilder::follow_space`].
+    pub const SNAPSHOT_BYTES: u64 = 256 << 20;
+    /// What `afterimage-server` passes to [`NodeBuilder::lend_machine`] by default.
+    pub const BACKLOG_MAX: u64 = 8192;
+
+    /// A node that joins its cluster, or goes on with its directory. To begin a cluster, see
+    /// [`NodeBuilder::may_found`].
+    pub fn new(raft: raft::Config) -> Self {
         NodeBuilder {
-            config,
-            backlog_max: None,
-            keeps_serving: false,
-            lends_reads: false,
-            snapshot_bytes: None,
+            raft,
+            store: Options::default(),
+            snapshot_every: 10_000,
+            snapshot_bytes: Self::SNAPSHOT_BYTES,
             session_limits: Limits::DEFAULT,
-            repair: None,
-            may_found: true,
+            repair: RepairOptions::default(),
+            may_found: false,
+            backlog_max: None,
+            lends_reads: false,
         }
+    }
+
+    /// The options of the node's store.
+    pub fn store(mut self, options: Options) -> Self {
+        self.store = options;
+        self
+    }
+
+    /// A snapshot is saved when this many entries (at least one) were applied since the last one.
+    /// Default: 10,000.
+    pub fn snapshot_every(mut self, entries: u64) -> Self {
+        self.snapshot_every = entries;
+        self
     }
 
     /// The node never calls the state machine, not even to restore it at the open. The host must
@@ -106,30 +100,10 @@ impl NodeBuilder {
         self
     }
 
-    /// Switches on the rules by which a healthy majority keeps serving. Nodes with and without them
-    /// work together.
-    ///
-    /// - A leader whose disk is full or hangs, or whose entries reach no majority, gives way.
-    /// - The bytes in flight to a follower follow its link. A piece of a snapshot may then have up
-    ///   to 4 MiB, or a chunk if that is larger.
-    /// - The log after a snapshot is kept while a follower receives the snapshot.
-    /// - A learner can be promoted once it is less than an election timeout behind.
-    /// - A removed member is told so: the node also sends messages to servers that are no members.
-    pub fn keep_serving(mut self) -> Self {
-        self.keeps_serving = true;
-        self
-    }
-
-    /// Makes snapshots and the log follow bytes and free space, and not only numbers of entries.
-    ///
-    /// - A snapshot is also saved after `snapshot_bytes` of log, or twice the size of the last
-    ///   snapshot if that is more. The trailing entries take no more than that either.
-    /// - When the disk has little room for the next snapshot, trailing entries are purged, and then
-    ///   a snapshot is saved. Segments are smaller on a small disk.
-    /// - A log that has filled its disk may use a quarter of the reserve, to commit the entries
-    ///   that the next snapshot covers. So a cluster whose disks are all full recovers.
+    /// A snapshot is also saved after `snapshot_bytes` of log, or twice the size of the last snapshot
+    /// if that is more. The trailing entries take no more than that either.
     pub fn follow_space(mut self, snapshot_bytes: u64) -> Self {
-        self.snapshot_bytes = Some(snapshot_bytes);
+        self.snapshot_bytes = snapshot_bytes;
         self
     }
 
@@ -140,29 +114,33 @@ impl NodeBuilder {
         self
     }
 
-    /// The node repairs a damaged, wiped or rolled back directory from its peers, and meanwhile its
-    /// word does not count for what it may have forgotten. That holds once every member does this.
-    ///
-    /// The host must send what [`Node::drain_envelopes`] returns, pass what arrives to
-    /// [`Node::handle_envelope`], and call [`Node::prepare_repair`] after an error that
-    /// [is damage](crate::Error::is_damage).
+    /// The rate of the scrub, and how much of the damaged files is kept.
     pub fn repair_itself(mut self, options: RepairOptions) -> Self {
-        self.repair = Some(options);
+        self.repair = options;
         self
     }
 
-    /// Whether a node that [repairs itself](NodeBuilder::repair_itself) founds its cluster on an empty
-    /// directory, with the configured membership. Default: true, for which no guarantee covers a lost disk.
+    /// Whether the node founds its cluster on an empty directory, with the configured membership.
+    /// Default: false.
     ///
-    /// Pass true until the first open of a new cluster's founder has succeeded, and false ever after.
-    /// A node that does not found, or has no configured voters, begins in [doubt](Node::doubt) on an
-    /// empty directory, and does not vote until a leader has repaired it.
+    /// Pass true until the first open of a new cluster's founder has succeeded, and false ever after:
+    /// a founder can't tell a lost disk from a new one. A node that does not found, or has no configured
+    /// voters, begins in [doubt](Node::doubt) on an empty directory, and does not vote until a leader
+    /// has repaired it.
     pub fn may_found(mut self, may_found: bool) -> Self {
         self.may_found = may_found;
         self
     }
 
-    /// Like [`Node::open`].
+    pub(super) fn transfer_idle_ticks(&self) -> u32 {
+        TRANSFER_IDLE_ELECTIONS.saturating_mul(self.raft.election_ticks)
+    }
+
+    /// Opens the store in `dir` and restores the state machine from its snapshot. `machine` must
+    /// be in its initial state, as after [`StateMachine::reset`].
+    ///
+    /// Errors are the store's, [`Forked`](crate::Error::Forked), and `Corrupt` with
+    /// [`crate::Corruption::State`] if the state machine can't read the snapshot.
     pub fn open<S: StateMachine>(
         self,
         host: Host,
@@ -172,17 +150,17 @@ impl NodeBuilder {
         let dir = dir.to_path_buf();
         Job::new(async move {
             let mut replica = Replica::new(machine, self.session_limits);
-            let id = self.config.raft.id;
-            let began_alone = self.config.raft.membership == Membership::of([id]);
-            let founds = self.may_found && !self.config.raft.membership.voters.is_empty();
-            let role = self.repair.map(|_| Role {
+            let id = self.raft.id;
+            let began_alone = self.raft.membership == Membership::of([id]);
+            let founds = self.may_found && !self.raft.membership.voters.is_empty();
+            let role = Some(Role {
                 id,
                 began_alone,
                 founds,
             });
-            let mut may_retry = role.is_some();
+            let mut may_retry = true;
             let (store, report, raft) = loop {
-                let options = self.config.store.clone();
+                let options = self.store.clone();
                 let (store, report) = Store::open_as(host.clone(), &dir, options, role).await?;
                 may_retry = may_retry && !(began_alone && store.saved_memory().peers.is_empty());
                 match self.load(&host, &store, &report, &mut replica).await {
@@ -211,16 +189,14 @@ impl NodeBuilder {
         report: &Report,
         replica: &mut Replica<S>,
     ) -> Result<Raft> {
-        if let Some(snapshot_bytes) = self.snapshot_bytes {
-            store.follow_space(snapshot_bytes).await;
-        }
+        store.follow_space(self.snapshot_bytes).await;
         if report.snapshot.is_some() && self.backlog_max.is_none() {
             let mut restore = Restore::new();
             while !restore.step(replica, store)? {
                 yield_now().await;
             }
         }
-        let config = self.config.raft.clone();
+        let config = self.raft.clone();
         let (snapshot, entropy) = (report.snapshot.as_ref(), host.env.random());
         let mut raft = Raft::new(config, report.hard_state, snapshot, store, entropy)?;
         if self.lends_reads {

@@ -6,20 +6,20 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::path::Path;
 
 use crate::entry::EntryKind;
 use crate::error::{Error, Result};
 use crate::event::{Event, Role};
 use crate::host::Host;
 use crate::ids::{Index, NodeId, Term};
-use crate::job::{Job, Step};
+use crate::job::Step;
 use crate::raft::{self, Body, InvalidMessage, Message, Raft, ReadState};
+use crate::repair::Envelope;
 use crate::repair::aside::Aside;
-use crate::store::{Options, Report, Store, Tasks, Upkeep};
+use crate::store::{Store, Tasks, Upkeep};
 
 mod backlog;
-pub(crate) mod builder;
+mod builder;
 mod checkpoint;
 mod clients;
 mod lend;
@@ -58,35 +58,6 @@ use self::session::Command;
 use self::space::SpaceWatch;
 use self::transfer::Transfers;
 
-/// A snapshot transfer is abandoned after this many election timeouts without activity.
-const TRANSFER_IDLE_ELECTIONS: u32 = 10;
-
-/// The configuration of a [`Node`].
-#[derive(Debug, Clone)]
-pub struct NodeConfig {
-    pub raft: raft::Config,
-    pub store: Options,
-    /// A snapshot is saved when this many entries (at least one) were applied since the last one.
-    pub snapshot_every: u64,
-}
-
-/// A cluster of one member, as a starting point.
-impl Default for NodeConfig {
-    fn default() -> Self {
-        NodeConfig {
-            raft: raft::Config::default(),
-            store: Options::default(),
-            snapshot_every: 10_000,
-        }
-    }
-}
-
-impl NodeConfig {
-    fn transfer_idle_ticks(&self) -> u32 {
-        TRANSFER_IDLE_ELECTIONS.saturating_mul(self.raft.election_ticks)
-    }
-}
-
 /// The tasks of a node that use the disk. Each runs one file operation per step. `Save` writes a
 /// local snapshot, `Install` one from the leader, and `Hint` the commit index for the next open.
 /// `Hint` also does the store's [`Upkeep`].
@@ -111,7 +82,15 @@ impl Task {
     ];
 }
 
-/// One member of a cluster, on its own store.
+/// One member of a cluster, on its own store. [`NodeBuilder`] opens it.
+///
+/// - It repairs a damaged, wiped or rolled back directory from its peers, and meanwhile its word does
+///   not count for what it may have forgotten. After an error that [is damage](Error::is_damage), call
+///   [`Node::prepare_repair`].
+/// - A healthy majority keeps serving: a leader gives way if its disk is full or hangs, or if its
+///   entries reach no majority. A removed member is told so, so messages also go to former members.
+/// - Snapshots and the log follow the free space, so a cluster whose disks are all full recovers.
+/// - A command that its client repeats is applied once.
 pub struct Node<S> {
     settings: NodeBuilder,
     host: Host,
@@ -119,7 +98,7 @@ pub struct Node<S> {
     tasks: Tasks,
     upkeep: Upkeep,
     raft: Raft,
-    repairer: Option<Box<Repairer>>,
+    repairer: Box<Repairer>,
     replica: Lender<S>,
     backlog: Backlog,
     /// Batches that the writer has not made durable yet, oldest first.
@@ -143,24 +122,11 @@ pub struct Node<S> {
     /// See `server_hooks::hold_log`.
     is_log_held: bool,
     clients: Clients,
+    /// The replies. The messages are in the `repairer`.
     outputs: Vec<Output>,
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Opens the store in `dir` and restores the state machine from its snapshot. `machine` must
-    /// be in its initial state, as after [`StateMachine::reset`].
-    ///
-    /// Errors are the store's, and `Corrupt` with [`crate::Corruption::State`] if the state
-    /// machine can't read the snapshot. [`NodeBuilder`] has further settings.
-    pub fn open(
-        host: Host,
-        dir: &Path,
-        config: NodeConfig,
-        machine: S,
-    ) -> Job<Result<(Node<S>, Report)>> {
-        NodeBuilder::new(config).open(host, dir, machine)
-    }
-
     fn start(
         host: Host,
         settings: NodeBuilder,
@@ -175,9 +141,7 @@ impl<S: StateMachine> Node<S> {
         } else {
             Receiving::Nothing
         };
-        if settings.keeps_serving {
-            raft.keep_serving(settings.config.store.chunk_bytes);
-        }
+        raft.keep_serving(settings.store.chunk_bytes);
         let repairer = Repairer::start(&settings, aside, &mut raft, &store, &host)?;
         let mut node = Node {
             tasks: store.tasks(),
@@ -213,8 +177,7 @@ impl<S: StateMachine> Node<S> {
     pub fn handle(&mut self, input: Input) -> Result<()> {
         match input {
             Input::Tick => {
-                self.transfers
-                    .tick(self.settings.config.transfer_idle_ticks());
+                self.transfers.tick(self.settings.transfer_idle_ticks());
                 self.receiving.tick();
                 self.backlog.tick();
                 self.install_lent_ticks = self.install_lent_ticks.map(|ticks| ticks + 1);
@@ -223,12 +186,10 @@ impl<S: StateMachine> Node<S> {
                 // After the core's tick, which may have ended the lease of its leader.
                 self.watch_space()?;
                 self.retain_log();
-                if self.repairer.is_some() {
-                    self.drain()?;
-                    self.tick_repair()?;
-                }
+                self.drain()?;
+                self.tick_repair()?;
             }
-            Input::Message(message) => return self.handle_envelope(message.into()),
+            Input::Message(envelope) => self.receive(envelope)?,
             Input::Request(request) => self.request(request)?,
         }
         // Carries out what the core has decided: writes, messages, entries to apply.
@@ -266,7 +227,17 @@ impl<S: StateMachine> Node<S> {
     /// Refuses a message that no correct member can have sent, and on which [`Node::handle`] might
     /// panic or fail. Call this just before, for each message from a network. The outer error is
     /// fatal for this node.
-    pub fn check_message(&self, message: &Message) -> Result<Result<(), InvalidMessage>> {
+    pub fn check_message(&self, envelope: &Envelope) -> Result<Result<(), InvalidMessage>> {
+        match envelope.message() {
+            // A message to an earlier incarnation may well contradict this one's log.
+            Some(message) if self.knows_sender(envelope) => self.check_content(message),
+            _ => Ok((envelope.note_as_message())
+                .map_err(InvalidMessage)
+                .and_then(|message| message.as_ref().map_or(Ok(()), check_form))),
+        }
+    }
+
+    fn check_content(&self, message: &Message) -> Result<Result<(), InvalidMessage>> {
         if let Err(invalid) = check_form(message) {
             return Ok(Err(invalid));
         }
@@ -296,7 +267,7 @@ impl<S: StateMachine> Node<S> {
             let now_ms = self.host.env.now_ms();
             match self.raft.propose(kind, data, now_ms, &self.store)? {
                 Ok(position) => self.clients.proposed(position, &request),
-                Err(refused) => refuse(refused.leader(self.settings.config.raft.id)),
+                Err(refused) => refuse(refused.leader(self.settings.raft.id)),
             }
         } else {
             let read_id = self.clients.next_context();
@@ -308,10 +279,11 @@ impl<S: StateMachine> Node<S> {
         Ok(())
     }
 
-    /// The messages and replies since the last call. Call this after each `handle` and `step`,
-    /// because they pile up without a limit.
-    pub fn outputs(&mut self) -> Vec<Output> {
-        std::mem::take(&mut self.outputs)
+    /// The messages since the last call, and then the replies. Call this after each `handle` and
+    /// `step`, because they pile up without a limit. Dropping the iterator discards the rest.
+    pub fn outputs(&mut self) -> impl Iterator<Item = Output> {
+        let messages = self.repairer.protocol.outputs.envelopes.drain(..);
+        messages.map(Output::Send).chain(self.outputs.drain(..))
     }
 
     /// Whether a step of this task would find work.
@@ -322,10 +294,7 @@ impl<S: StateMachine> Node<S> {
             Task::Cleaner => self.tasks.cleaner.has_work(),
             Task::Save => self.has_save_work(),
             Task::Install => self.has_install_work(),
-            Task::Hint => {
-                self.tasks.hint_writer.has_work()
-                    || (self.repairer.is_some() && self.upkeep.has_work())
-            }
+            Task::Hint => self.tasks.hint_writer.has_work() || self.upkeep.has_work(),
         }
     }
 
@@ -421,7 +390,7 @@ fn check_form(message: &Message) -> Result<(), InvalidMessage> {
 impl<S> fmt::Debug for Node<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Node")
-            .field("id", &self.settings.config.raft.id)
+            .field("id", &self.settings.raft.id)
             .field("dir", &self.store.dir())
             .field("raft", &self.raft)
             .finish_non_exhaustive()

@@ -157,7 +157,7 @@ impl<S: StateMachine> Node<S> {
     ) -> Result<()> {
         // The snapshot is chosen now: a later one may be of a newer term than the piece names.
         let reader = self.transfers.reader(&self.store, &piece)?;
-        let (id, name) = (self.settings.config.raft.id, Wanted::Piece(piece.clone()));
+        let (id, name) = (self.settings.raft.id, Wanted::Piece(piece.clone()));
         let read = move || read_piece(&reader, id, &piece, bytes).map(found);
         match &self.reads {
             Some(reads) => reads.want(name, read),

@@ -16,7 +16,7 @@ use crate::store::{Batch, Ticket};
 
 use super::reads::{Found, InMemory};
 use super::receive::Receiving;
-use super::{Node, Output, Reply, StateMachine};
+use super::{Node, Reply, StateMachine};
 
 /// How much data of entries is read from the log at once to apply them, in bytes.
 pub(super) const APPLY_BYTES: Limit<usize> = Limit(1 << 20, Knob::ApplyBytes);
@@ -39,11 +39,6 @@ pub(super) struct InFlight {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Like [`Node::outputs`], but the node keeps its buffer, which saves an allocation per call.
-    pub fn drain_outputs(&mut self) -> impl Iterator<Item = Output> {
-        self.outputs.drain(..)
-    }
-
     /// Does what the core asks for, until it asks for nothing more.
     pub(super) fn drain(&mut self) -> Result<()> {
         loop {

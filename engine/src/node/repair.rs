@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::reads::{Found, Reads, Wanted};
-use super::{Loan, Node, NodeBuilder, Output, StateMachine};
+use super::{Loan, Node, NodeBuilder, StateMachine};
 use crate::defensive::defensive;
 use crate::entry::Entry;
 use crate::error::{Error, Result};
@@ -12,11 +12,11 @@ use crate::host::Host;
 use crate::ids::{Index, NodeId};
 use crate::job::Job;
 use crate::raft::history::TermStart;
-use crate::raft::{InvalidMessage, Message, Raft};
+use crate::raft::{Message, Raft};
 use crate::repair::aside::Aside;
 use crate::repair::memory::Memory;
 use crate::repair::protocol::{Context, Disk, Protocol};
-use crate::repair::{Doubt, Envelope, Position, RepairOptions, RepairStatus, Span};
+use crate::repair::{Doubt, Envelope, Position, RepairStatus, Span};
 use crate::rule::rule;
 use crate::store::Store;
 
@@ -24,8 +24,7 @@ const SCRUB_PAUSE_TIMEOUTS: u64 = 10;
 
 #[derive(Debug)]
 pub(super) struct Repairer {
-    protocol: Protocol,
-    options: RepairOptions,
+    pub protocol: Protocol,
     aside: Arc<Aside>,
     /// The end of the log at the open.
     opened_index: Index,
@@ -99,18 +98,14 @@ impl Files<'_> {
 }
 
 impl Repairer {
-    /// `None` unless the node repairs itself.
     pub fn start(
         settings: &NodeBuilder,
         aside: Aside,
         raft: &mut Raft,
         store: &Store,
         host: &Host,
-    ) -> Result<Option<Box<Self>>> {
-        let Some(options) = settings.repair else {
-            return Ok(None);
-        };
-        let (config, memory) = (&settings.config.raft, store.saved_memory());
+    ) -> Result<Box<Self>> {
+        let (config, memory) = (&settings.raft, store.saved_memory());
         let aside = Arc::new(aside);
         let files = Files {
             store,
@@ -118,66 +113,39 @@ impl Repairer {
             reads: None,
         };
         let protocol = files.lend(raft, host, |cx| Protocol::start(config, memory, cx))?;
-        if !protocol.memory().is_upgrading {
-            store.mask_records();
-        }
-        Ok(Some(Box::new(Repairer {
+        Ok(Box::new(Repairer {
             protocol,
-            options,
             aside,
             opened_index: store.status().last_index,
             scrub_passes: 0,
             scrub_from_tick: 0,
-        })))
+        }))
     }
 }
 
 impl<S: StateMachine> Node<S> {
-    /// The messages to peers since the last call. A node that repairs itself sends all of them this
-    /// way, and none as an [`Output`].
-    pub fn drain_envelopes(&mut self) -> impl Iterator<Item = Envelope> {
-        let repairer = self.repairer.iter_mut();
-        repairer.flat_map(|repairer| repairer.protocol.outputs.envelopes.drain(..))
-    }
-
     /// Whether the node takes the envelope's content. Others only take part in a handshake: they are
     /// from or to an earlier incarnation, or of another history, or the node has just started and waits
     /// for its peers or its disk.
     pub fn knows_sender(&self, envelope: &Envelope) -> bool {
-        let repairer = self.repairer.as_ref();
-        repairer.is_none_or(|it| it.protocol.accepts(envelope, &self.raft))
+        self.repairer.protocol.accepts(envelope, &self.raft)
     }
 
     pub(super) fn is_of_own_history(&self, envelope: &Envelope) -> bool {
-        let repairer = self.repairer.as_ref();
-        repairer.is_none_or(|it| it.protocol.is_of_own_history(envelope, &self.raft))
+        (self.repairer.protocol).is_of_own_history(envelope, &self.raft)
     }
 
-    /// Takes what a peer has sent, in place of [`Input::Message`](super::Input::Message). An error
-    /// is fatal for this node.
-    pub fn handle_envelope(&mut self, envelope: Envelope) -> Result<()> {
-        let outline = self.holds_appends().then(|| envelope.outline.clone());
-        let message = if self.repairer.is_some() {
-            self.ask_protocol(|protocol, cx| protocol.receive(envelope, cx))?
-        } else {
-            envelope.into_message()
+    pub(super) fn receive(&mut self, envelope: Envelope) -> Result<()> {
+        let to_hold = self.must_hold(&envelope).then(|| envelope.clone());
+        let Some(message) = self.ask_protocol(|protocol, cx| protocol.receive(envelope, cx))?
+        else {
+            return Ok(());
         };
-        if let Some(message) = message.and_then(|it| self.admit(it, outline.unwrap_or_default())) {
-            self.raft
-                .step(message, &self.store, self.host.env.random())?;
+        match to_hold {
+            Some(envelope) => self.hold(&message, envelope),
+            None => (self.raft).step(message, &self.store, self.host.env.random())?,
         }
-        self.drain()
-    }
-
-    /// Like [`Node::check_message`].
-    pub fn check_envelope(&self, envelope: &Envelope) -> Result<Result<(), InvalidMessage>> {
-        match envelope.message() {
-            // A message to an earlier incarnation may well contradict this one's log.
-            Some(message) if self.knows_sender(envelope) => self.check_message(message),
-            _ => Ok((envelope.note_as_message())
-                .map_err(InvalidMessage)
-                .and_then(|message| message.as_ref().map_or(Ok(()), super::check_form))),
-        }
+        Ok(())
     }
 
     /// What this member may have forgotten, now or after a restart.
@@ -187,24 +155,23 @@ impl<S: StateMachine> Node<S> {
 
     /// What this member knows of the repairs in its cluster.
     pub fn repair_status(&self) -> RepairStatus {
-        let status = |it: &Repairer| it.protocol.status(&self.raft, self.doubt());
-        self.repairer.as_deref().map(status).unwrap_or_default()
+        self.repairer.protocol.status(&self.raft, self.doubt())
     }
 
     /// Call this after any error that [is damage](Error::is_damage), once no other thread uses the
     /// node or its tasks. `loan`: the state machine, if it was lent.
     ///
-    /// A leader hands over: send the [envelopes](Node::drain_envelopes). Then run the job, drop the
+    /// A leader hands over: send the [outputs](Node::outputs). Then run the job, drop the
     /// node and open it again, even if the job has failed. The job saves the vote, the promises and
     /// the applied state, which are intact in memory, and has the next open read everything.
     pub fn prepare_repair(&mut self, cause: &Error, loan: Option<Loan<S>>) -> Job<Result<()>> {
-        let memory = self.repairer.as_ref().map(|it| it.protocol.memory());
-        let memory = memory.map(|memory| Memory {
+        let memory = self.repairer.protocol.memory();
+        let memory = Memory {
             doubt: self.doubt(),
             promised: self.raft.promised().unwrap_or(memory.promised),
             generation: self.store.last_generation(),
             ..memory.clone()
-        });
+        };
         self.raft.abdicate(None);
         for event in self.raft.take_events() {
             self.host.env.observe(event);
@@ -234,25 +201,19 @@ impl<S: StateMachine> Node<S> {
 
     /// A sole founder refuses damage until it has saved a peer, so no second voter may depend on it yet.
     pub(super) fn is_first_peer_unsaved(&self) -> bool {
-        let has_peer = |it: &Repairer| !it.protocol.memory().peers.is_empty();
-        self.repairer.as_deref().is_some_and(has_peer) && self.store.saved_memory().peers.is_empty()
+        !self.repairer.protocol.memory().peers.is_empty()
+            && self.store.saved_memory().peers.is_empty()
     }
 
     /// Unlike the commit index, this outlasts a restart.
     pub(super) fn known_commit(&self) -> Index {
-        let repairer = self.repairer.as_ref();
-        repairer.map_or(Index(0), |it| it.protocol.committed(&self.raft))
+        self.repairer.protocol.committed(&self.raft)
     }
 
     /// The terms that a snapshot of the applied state stores.
     pub(super) fn applied_terms(&self) -> Vec<TermStart> {
-        let terms = |_| {
-            self.raft
-                .history
-                .between(Index(0), self.applied_index())
-                .starts
-        };
-        self.repairer.as_deref().map(terms).unwrap_or_default()
+        let applied = self.raft.history.between(Index(0), self.applied_index());
+        applied.starts
     }
 
     /// Closes the node. `None` if the state machine is lent.
@@ -260,18 +221,14 @@ impl<S: StateMachine> Node<S> {
         Some(self.replica.into_replica()?.into_machine())
     }
 
-    /// The default, unless the node repairs itself.
     #[inline]
-    pub(super) fn ask_protocol<T: Default>(
+    pub(super) fn ask_protocol<T>(
         &mut self,
         call: impl FnOnce(&mut Protocol, &mut Context<'_>) -> Result<T>,
     ) -> Result<T> {
-        let Some(Repairer {
+        let Repairer {
             protocol, aside, ..
-        }) = self.repairer.as_deref_mut()
-        else {
-            return Ok(T::default());
-        };
+        } = &mut *self.repairer;
         let (store, reads) = (&self.store, self.reads.as_ref());
         let files = Files {
             store,
@@ -286,11 +243,9 @@ impl<S: StateMachine> Node<S> {
     /// Carries out the protocol's outputs, except for the envelopes.
     #[inline]
     pub(super) fn pass_on_repairs(&mut self) -> Result<()> {
-        let Some(Repairer { protocol, .. }) = self.repairer.as_deref_mut() else {
-            return Ok(());
-        };
+        let protocol = &mut self.repairer.protocol;
         for event in protocol.outputs.events.drain(..) {
-            self.host.env.observe_repair(event);
+            self.host.env.observe(event.into());
         }
         for read in std::mem::take(&mut protocol.outputs.snapshot_reads) {
             self.send_piece(read, None, Found::GatheredPiece)?;
@@ -299,16 +254,11 @@ impl<S: StateMachine> Node<S> {
     }
 
     pub(super) fn send_gathered_piece(&mut self, piece: Message) {
-        if let Some(repairer) = &mut self.repairer {
-            repairer.protocol.send_piece(piece, &self.raft);
-        }
+        self.repairer.protocol.send_piece(piece, &self.raft);
     }
 
     pub(super) fn send(&mut self, message: Message) {
-        match &mut self.repairer {
-            Some(repairer) => repairer.protocol.send(message, &self.raft),
-            None => self.outputs.push(Output::Send(message)),
-        }
+        self.repairer.protocol.send(message, &self.raft);
     }
 
     /// Called whenever the core has been called: ends a doubt, and has the memory saved.
@@ -317,9 +267,6 @@ impl<S: StateMachine> Node<S> {
         let memory = self.ask_protocol(|protocol, cx| Ok(protocol.review(cx)?.cloned()))?;
         if let Some(memory) = memory {
             self.store.save_memory(&memory);
-            if !memory.is_upgrading {
-                self.store.mask_records();
-            }
         }
         Ok(())
     }
@@ -330,15 +277,15 @@ impl<S: StateMachine> Node<S> {
             protocol.set_generation(generation);
             protocol.tick(cx)
         })?;
-        let timeout = u64::from(self.settings.config.raft.election_ticks);
+        let timeout = u64::from(self.settings.raft.election_ticks);
         let applied = self.applied_index();
-        let Some(repairer) = self.repairer.as_deref_mut() else {
-            return Ok(());
-        };
-        let (protocol, options) = (&repairer.protocol, repairer.options);
+        let repairer = &mut *self.repairer;
+        let (protocol, options) = (&repairer.protocol, self.settings.repair);
         // Only once that is durable: after a restart it could serve its own history again.
         if protocol.memory().is_diverged && self.store.saved_memory().is_diverged {
-            return Err(Error::divergence(self.store.dir()));
+            return Err(Error::Forked {
+                path: self.store.dir().into(),
+            });
         }
         let (ticks, passes) = (protocol.ticks(), self.store.scrub_passes());
         if std::mem::replace(&mut repairer.scrub_passes, passes) != passes {
@@ -370,11 +317,10 @@ impl<S: StateMachine> Node<S> {
     /// The commit index to save as a hint. A hint may count on a segment only once the member would
     /// notice its loss: the entries that it has replaced would come back, and be taken as committed.
     pub(super) fn commit_to_hint(&self) -> Index {
-        match self.repairer {
-            Some(_) if self.settings.config.store.commit_hint_every > 0 => {
-                self.store.saved_commit()
-            }
-            _ => self.raft.commit_index(),
+        if self.settings.store.commit_hint_every > 0 {
+            self.store.saved_commit()
+        } else {
+            self.raft.commit_index()
         }
     }
 }

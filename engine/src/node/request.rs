@@ -1,7 +1,7 @@
 //! The inputs and outputs of a node: ticks, messages, and clients' requests with their answers.
 
 use crate::ids::NodeId;
-use crate::raft::Message;
+use crate::repair::Envelope;
 
 /// A client's request. `client` and `sequence` ensure that a retried command is applied only once
 /// (Raft thesis, 6.3). A client's sequence numbers must increase, a retry must have the same
@@ -26,16 +26,24 @@ pub enum RequestKind {
 
 /// An input of a node.
 #[derive(Debug)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a box would cost an allocation per message"
+)]
 pub enum Input {
     Tick,
-    Message(Message),
+    Message(Envelope),
     Request(Request),
 }
 
 /// What a node asks its host to do.
 #[derive(Debug)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a box would cost an allocation per message"
+)]
 pub enum Output {
-    Send(Message),
+    Send(Envelope),
     Reply {
         client: u64,
         sequence: u64,

@@ -65,7 +65,7 @@ impl<S: StateMachine> Node<S> {
         // Writing a failed snapshot again from its beginning is expensive, so it is not tried
         // again at once.
         let timeouts = timeouts.max(result.is_err().into());
-        self.save_delay_ticks = timeouts.saturating_mul(self.settings.config.raft.election_ticks);
+        self.save_delay_ticks = timeouts.saturating_mul(self.settings.raft.election_ticks);
         match result {
             // Either this snapshot was saved, or one at least as new was installed first.
             Ok(_) => {
@@ -100,7 +100,7 @@ impl<S: StateMachine> Node<S> {
             && matches!(self.receiving, Receiving::Nothing)
             && self.save_delay_ticks == 0
             && unsaved > 0
-            && (unsaved >= self.settings.config.snapshot_every
+            && (unsaved >= self.settings.snapshot_every
                 || self.space.wants_snapshot()
                 || self.is_snapshot_requested())
     }

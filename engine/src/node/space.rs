@@ -19,7 +19,7 @@ const DOUBLINGS_MAX: u32 = 6;
 /// is too large for its disk would be saved without end, so the pause after such a save doubles.
 #[derive(Debug, Default)]
 pub(super) struct SpaceWatch {
-    /// As of the last tick. `None` without `NodeBuilder::follow_space`, and after a snapshot.
+    /// As of the last tick. `None` after a snapshot.
     usage: Option<Usage>,
     /// When the last save began.
     at_save: Option<Usage>,

@@ -53,27 +53,6 @@ impl Raft {
         self.wait_in_term(term.next());
     }
 
-    /// A sole voter needs no peer to commit. This guess is only for peers that send no outline.
-    pub(crate) fn may_have_led_alone(&self) -> bool {
-        self.membership().voters == [self.config.id]
-            && self.doubt.is_none()
-            && self.history.last > Index(0)
-    }
-
-    /// Whether the sender leads in this member's place, and is in none of its memberships.
-    pub(crate) fn is_from_unknown_leader(&self, message: &Message) -> bool {
-        let is_own_term = message.term == self.term()
-            && self.hard_state.vote == Some(message.to)
-            && self.leader != Some(message.from);
-        let leads = matches!(
-            message.body,
-            Body::Append { .. } | Body::Heartbeat { .. } | Body::Snapshot { .. } | Body::TimeoutNow
-        );
-        leads
-            && (message.term > self.term() || is_own_term)
-            && !(self.members.all()).any(|members| quorum::is_member(members, message.from))
-    }
-
     /// Stops following this member, if it is the leader.
     pub(crate) fn distrust(&mut self, id: NodeId) {
         if self.leader == Some(id) {

@@ -1,5 +1,6 @@
 //! The rules by which a healthy majority keeps serving, whatever the other members suffer. They
-//! need no message of their own, and apply only after `NodeBuilder::keep_serving`.
+//! need no message of their own. Each node has them. A bare core lacks them, so that it can be
+//! compared with other Rafts step by step.
 //!
 //! A leader's heartbeats keep the others from electing another one. So it must go by itself when it
 //! is the obstacle, and stay when nobody could do better. `window.rs` and `catch_up.rs` have the

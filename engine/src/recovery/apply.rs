@@ -54,7 +54,6 @@ pub(super) async fn apply(
     state.member = member.map(|Member { file, memory }| {
         Box::new(MemberState {
             file,
-            masks: !memory.is_upgrading,
             saved: memory,
             due: None,
             unsettled_doubt: None,

@@ -75,7 +75,9 @@ pub(crate) async fn forecast(dir: &Dir, names: &[String]) -> Result<MemberStart>
         .and_then(|(_, memory)| Some(memory.as_ref()?.id));
     let mut member = Member::of(stored, names, id.unwrap_or(NodeId(0)), || 0);
     if member.memory.is_diverged {
-        return Err(Error::divergence(dir.path()));
+        return Err(Error::Forked {
+            path: dir.path().into(),
+        });
     }
     let mut log_id = member.file.log_id;
     start.doubt = member.memory.doubt;

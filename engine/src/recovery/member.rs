@@ -1,4 +1,4 @@
-//! What an open adds for a cluster's member that repairs itself: it does not refuse damage but
+//! What an open adds for a cluster's member: it does not refuse damage but
 //! salvages the rest, it doubts an empty directory, and it begins a new incarnation.
 
 use super::notes::Notes;
@@ -7,7 +7,7 @@ use crate::dir::{Dir, Pool};
 use crate::error::Result;
 use crate::hard_state;
 use crate::host::Host;
-use crate::ids::{Index, NodeId, Term};
+use crate::ids::{Index, NodeId};
 use crate::repair::file::{self, MemberFile};
 use crate::repair::memory::{Extent, Memory};
 use crate::repair::{Doubt, Position, aside};
@@ -108,7 +108,9 @@ pub(super) async fn find_or_salvage(
     let dir = files.dir();
     let mut member = Member::read(host, dir, &names, role.id).await?;
     if member.memory.is_diverged {
-        return Err(crate::Error::divergence(dir.path()));
+        return Err(crate::Error::Forked {
+            path: dir.path().into(),
+        });
     }
     let had_file = names.iter().any(|name| name == file::NAME);
     let is_alone = role.began_alone && member.knows_no_peer();
@@ -138,12 +140,11 @@ pub(super) async fn find_or_salvage(
         let has_terms = (found.snapshot.as_ref()).is_some_and(|it| !it.terms().is_empty());
         notes.has_member_segments || has_terms
     };
-    let may_have_lost_all = !had_file && is_empty && !role.founds && rule!(LostVotesAreDoubted);
+    let may_have_lost_all =
+        !had_file && is_empty && !role.founds && rule!(EmptyDirectoriesAreDoubted);
     // A lost file may have held a doubt.
     if has_lost_file || may_have_lost_all {
         memory.doubt = Some(Doubt::Votes);
-    } else if !had_file {
-        memory.is_upgrading = slot.hard_state.term > Term(0) || !is_empty;
     }
     member.file.log_id = slot.log_id;
     memory.generation = found.log.live.last().map_or(0, |s| s.header.generation);

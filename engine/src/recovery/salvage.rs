@@ -236,7 +236,7 @@ impl Mover<'_> {
         self.dir.unlink(name).await?;
         if is_damaged {
             let (path, kept_as) = (self.dir.join(name), self.dir.join(&new_name));
-            (self.host.env).observe_repair(RepairEvent::SetAside { path, kept_as });
+            (self.host.env).observe(RepairEvent::SetAside { path, kept_as }.into());
         }
         Ok(())
     }

@@ -33,11 +33,12 @@ pub(crate) fn is_aside(name: &str) -> bool {
 pub(crate) async fn link(dir: &Dir, env: &dyn Env, name: &str, incarnation: u64) {
     let new_name = name_for(name, incarnation, true);
     let (path, kept_as) = (dir.join(name), dir.join(&new_name));
-    env.observe_repair(match dir.link(name, &new_name).await {
+    let event = match dir.link(name, &new_name).await {
         Ok(()) => RepairEvent::SetAside { path, kept_as },
         Err(Error::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => return,
         Err(_) => RepairEvent::Dropped { path },
-    });
+    };
+    env.observe(event.into());
 }
 
 /// An index of the records in the segments that were set aside.
@@ -110,7 +111,7 @@ pub(crate) async fn trim(dir: &Dir, env: &dyn Env, bytes_max: u64) -> Result<boo
                 continue;
             }
             let path = dir.join(name);
-            env.observe_repair(RepairEvent::Dropped { path });
+            env.observe(RepairEvent::Dropped { path }.into());
         }
         dir.unlink(name).await?;
     }

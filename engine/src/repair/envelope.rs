@@ -1,7 +1,6 @@
-//! What members that repair themselves send each other: the open form of Raft's [`Message`].
+//! What members send each other.
 
 use std::fmt;
-use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use super::memory::{Incarnation, Peer, Promised};
@@ -15,30 +14,15 @@ use crate::snapshot::HEADER_TERMS_MAX;
 
 /// A message of Raft or of the repair, with the incarnations of its sender and its receiver.
 ///
-/// A transport sends [`Envelope::message`] as it always has, and [`Envelope::attachment`] and
-/// [`Envelope::history`] beside it. To a peer of an older version it sends the message alone.
+/// A transport sends [`Envelope::message`], [`Envelope::attachment`] and [`Envelope::history`], and
+/// the receiver calls [`Envelope::from_parts`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Envelope {
     pub(crate) from: NodeId,
     pub(crate) to: NodeId,
-    /// `None`: the sender does not repair itself.
-    pub(crate) stamp: Option<Stamp>,
+    pub(crate) stamp: Stamp,
     pub(crate) content: Content,
-    pub(crate) outline: Uncompared,
-}
-
-/// An envelope equals what [`Envelope::from_parts`] makes of it, and that has no outline.
-#[derive(Debug, Clone, Default, Eq)]
-pub(crate) struct Uncompared(pub Option<Outline>);
-
-impl PartialEq for Uncompared {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
-impl Hash for Uncompared {
-    fn hash<H: Hasher>(&self, _: &mut H) {}
+    pub(crate) outline: Outline,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -81,8 +65,7 @@ pub(crate) enum Note {
     /// Asks for this entry, and those of its term after it.
     Fetch(Position),
     Entries(Vec<Entry>),
-    /// Asks for a piece of the snapshot that ends here. It goes only to a member that has offered a
-    /// snapshot, and so to no version that lacks these two.
+    /// Asks for a piece of the snapshot that ends here. It goes only to a member that has offered it.
     FetchPiece {
         last_index: Index,
         offset: u64,
@@ -109,19 +92,6 @@ pub(crate) struct Hello {
     /// The receiver's memory of the sender, which the sender has compared with its disk.
     pub checked: Option<Peer>,
     pub wants_reply: bool,
-}
-
-/// A message from a member that does not repair itself.
-impl From<Message> for Envelope {
-    fn from(message: Message) -> Self {
-        Envelope {
-            from: message.from,
-            to: message.to,
-            stamp: None,
-            content: Content::Raft(message),
-            outline: Uncompared(None),
-        }
-    }
 }
 
 impl Envelope {
@@ -209,54 +179,24 @@ impl Envelope {
         }
     }
 
-    /// The bytes of all but the message and the history. Empty if there is nothing else.
+    /// The bytes of all but the message and the history.
     pub fn attachment(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(size_of::<Stamp>() + 16);
-        if let Some(stamp) = &self.stamp {
-            stamp.put(&mut out);
-        }
+        self.stamp.put(&mut out);
         if let Some(note) = self.note() {
             note.put(&mut out);
         }
         out
     }
 
-    /// Puts together what a transport has carried. `None` if no member can have sent that.
-    pub fn from_parts(
-        from: NodeId,
-        to: NodeId,
-        message: Option<Message>,
-        attachment: &[u8],
-    ) -> Option<Self> {
-        let (stamp, content) = match message {
-            Some(message) if (message.from, message.to) != (from, to) => return None,
-            Some(message) if attachment.is_empty() => return Some(message.into()),
-            Some(message) => (Stamp::from_all(attachment)?, Content::Raft(message)),
-            None => {
-                let (stamp, note) = Wire::from_all(attachment)?;
-                (stamp, Content::Repair(Box::new(note)))
-            }
-        };
-        Some(Envelope {
-            from,
-            to,
-            stamp: Some(stamp),
-            content,
-            outline: Uncompared(None),
-        })
-    }
-
     /// The bytes by which the receiver notices that the sender's history has forked from its own, or has
-    /// other members. They are not in the attachment, because an older version would refuse that.
+    /// other members: the outline, the terms of a snapshot that the outline has no room for, and the
+    /// other members. Empty lists at the end are left out.
     pub fn history(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(size_of::<Outline>());
-        let Some(outline) = &self.outline.0 else {
-            return out;
-        };
+        let outline = &self.outline;
         let has_others = !outline.others.is_empty();
         match outline.history.starts.len().checked_sub(self.terms_max()) {
-            // Release 0.1.3 refuses a snapshot with more terms than its header holds, and ignores
-            // what follows the outline.
             Some(surplus) if surplus > 0 || has_others => {
                 let mut newest = outline.clone();
                 let earlier = Vec::from_iter(newest.history.starts.drain(..surplus));
@@ -272,27 +212,40 @@ impl Envelope {
         out
     }
 
-    /// Adds the sender's [`Envelope::history`], which is empty if it has sent none. `None` if no member
-    /// can have sent that. Bytes that a later version has added are ignored.
-    pub fn with_history(mut self, mut history: &[u8]) -> Option<Self> {
-        if !history.is_empty() {
-            let mut outline = Outline::take(&mut history)?;
-            let starts = &mut outline.history.starts;
-            if starts.len() == self.terms_max() {
-                starts.splice(..0, Vec::take(&mut history).unwrap_or_default());
+    /// Puts together what a transport has carried. `None` if no member can have sent that. Bytes that
+    /// a later version has added to the history are ignored.
+    pub fn from_parts(
+        from: NodeId,
+        to: NodeId,
+        message: Option<Message>,
+        attachment: &[u8],
+        mut history: &[u8],
+    ) -> Option<Self> {
+        let (stamp, content) = match message {
+            Some(message) if (message.from, message.to) != (from, to) => return None,
+            Some(message) => (Stamp::from_all(attachment)?, Content::Raft(message)),
+            None => {
+                let (stamp, note) = Wire::from_all(attachment)?;
+                (stamp, Content::Repair(Box::new(note)))
             }
-            if !starts.is_sorted_by_key(|it| it.first) {
-                return None;
-            }
-            outline.others = Vec::take(&mut history).unwrap_or_default();
-            self.outline.0 = Some(outline);
+        };
+        let mut envelope = Envelope {
+            from,
+            to,
+            stamp,
+            content,
+            outline: Outline::take(&mut history)?,
+        };
+        let terms_max = envelope.terms_max();
+        let starts = &mut envelope.outline.history.starts;
+        if starts.len() == terms_max {
+            starts.splice(..0, Vec::take(&mut history).unwrap_or_default());
         }
-        Some(self)
-    }
-
-    /// The other members, as far as the sender has named them.
-    pub(crate) fn others(&self) -> &[NodeId] {
-        self.outline.0.as_ref().map_or(&[], |it| &it.others)
+        if !starts.is_sorted_by_key(|start| start.first) {
+            return None;
+        }
+        envelope.outline.others = Vec::take(&mut history).unwrap_or_default();
+        Some(envelope)
     }
 
     /// Whether it is an append or a heartbeat of the leader of this term, or of a later term.
@@ -319,11 +272,10 @@ impl Envelope {
 
     /// Whether it lists the terms of a snapshot that covers this entry, and the entry's is not among them.
     pub(crate) fn lacks_term_of(&self, index: Index) -> bool {
-        let lacks = |theirs: &Outline| {
-            (Index(1)..=theirs.history.last).contains(&index)
-                && theirs.history.term_at(index).is_none()
-        };
-        self.begins_or_ends_snapshot() && self.outline.0.as_ref().is_some_and(lacks)
+        let theirs = &self.outline.history;
+        self.begins_or_ends_snapshot()
+            && (Index(1)..=theirs.last).contains(&index)
+            && theirs.term_at(index).is_none()
     }
 
     /// The last index of the snapshot of which it carries a piece.
@@ -338,8 +290,8 @@ impl Envelope {
 
     /// The random numbers of the sender's incarnation, and of the receiver's as far as the sender
     /// knows it.
-    pub fn incarnations(&self) -> Option<(u64, u64)> {
-        self.stamp.map(|stamp| (stamp.from, stamp.to))
+    pub fn incarnations(&self) -> (u64, u64) {
+        (self.stamp.from, self.stamp.to)
     }
 
     /// Its name in traces.

@@ -9,9 +9,8 @@ use super::wire::Wire;
 use super::{Doubt, Holdings};
 use crate::ids::{Index, NodeId};
 
-/// See [`Env::observe_repair`](crate::Env::observe_repair).
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[cfg_attr(test, derive(Hash))]
+/// The content of an [`Event::Repair`](crate::Event::Repair).
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum RepairEvent {
     /// A damaged file was moved to `kept_as`.
@@ -40,7 +39,7 @@ pub enum RepairEvent {
     #[non_exhaustive]
     FetchedSnapshot { from: NodeId, last: Index },
     /// This member's history has forked from that of too many peers.
-    /// It stops: see [`Error::is_divergence`](crate::Error::is_divergence).
+    /// It stops: see [`Error::Forked`](crate::Error::Forked).
     #[non_exhaustive]
     Diverged { noticed_by: NodeId },
     /// As an operator has agreed, this member gives up what no member has.
@@ -148,8 +147,7 @@ impl fmt::Display for Outlook {
 }
 
 /// One member's view of the repairs in its cluster. The default says that there are none.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[cfg_attr(test, derive(Hash))]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct RepairStatus {
     /// What this member may have forgotten.

@@ -152,6 +152,8 @@ impl MemberFile {
 
 /// Only release 0.1.4 writes another value into this field: the index that a new member had to reach.
 const NO_JOIN_INDEX: Index = Index(0);
+/// Releases before 0.2.0 keep a flag in this field, which has no meaning for a reader.
+const UNUSED: bool = false;
 
 fn encode_own(memory: &Memory) -> Vec<u8> {
     let mut out = Vec::new();
@@ -161,7 +163,7 @@ fn encode_own(memory: &Memory) -> Vec<u8> {
     memory.nonces.put(&mut out);
     memory.promised.put(&mut out);
     memory.generation.put(&mut out);
-    memory.is_upgrading.put(&mut out);
+    UNUSED.put(&mut out);
     memory.doubt.put(&mut out);
     memory.forgiven.put(&mut out);
     // Older versions leave zeros from here on, which are the defaults.
@@ -183,8 +185,7 @@ fn decode_own(mut body: &[u8]) -> Option<Memory> {
         number: u64::take(bytes).filter(|number| *number <= crate::ids::NUMBER_MAX)?,
         nonces: Wire::take(bytes)?,
         promised: Wire::take(bytes)?,
-        generation: Wire::take(bytes)?,
-        is_upgrading: Wire::take(bytes)?,
+        generation: <(u64, bool)>::take(bytes).map(|(generation, _unused)| generation)?,
         doubt: Wire::take(bytes)?,
         forgiven: Wire::take(bytes)?,
         is_diverged: Wire::take(bytes)?,

@@ -57,7 +57,7 @@ pub struct Holdings {
     pub last_index: Index,
     /// The entries of its log after the snapshot, and then those in the files set aside.
     pub spans: Vec<Span>,
-    /// `None` without a snapshot, and from a version that sends none without a leader.
+    /// `None` without a snapshot.
     pub(crate) snapshot_term: Option<Term>,
     pub(crate) offers_snapshot: bool,
 }
@@ -101,7 +101,9 @@ impl Holdings {
     pub(crate) fn is_possible(&self) -> bool {
         let is_index = |index: Index| index.0 <= NUMBER_MAX;
         let is_span = |it: &Span| Index(0) < it.first && it.first <= it.last && is_index(it.last);
-        is_index(self.last_index.max(self.snapshot_index)) && self.spans.iter().all(is_span)
+        is_index(self.last_index.max(self.snapshot_index))
+            && self.snapshot().is_some()
+            && self.spans.iter().all(is_span)
     }
 
     /// The end of its snapshot, or the start of the log. `None` if its term is not known.
@@ -276,7 +278,7 @@ pub(crate) struct Salvage {
 }
 
 impl Salvage {
-    /// `None` if a member of an older version has the newest snapshot.
+    /// `None` without any holdings.
     pub fn of(all: &BTreeMap<NodeId, Holdings>) -> Option<Self> {
         let newest = all
             .values()

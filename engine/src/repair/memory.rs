@@ -117,8 +117,6 @@ pub(crate) struct Memory {
     pub promised: Promised,
     /// That of the last segment.
     pub generation: u64,
-    /// The directory is from an older version, to which the member may still have to go back.
-    pub is_upgrading: bool,
     /// It may have committed entries that its cluster never had, and opens no more.
     pub is_diverged: bool,
     /// An operator has agreed to give up what no member has, if the log is kept up to here.

@@ -1,6 +1,5 @@
-//! A member whose disk is damaged, wiped or rolled back repairs itself from its peers. See
-//! [`NodeBuilder::repair_itself`](crate::node::NodeBuilder::repair_itself); `docs/repair.md` has the
-//! protocol and why it is safe.
+//! A member whose disk is damaged, wiped or rolled back repairs itself from its peers.
+//! `docs/repair.md` has the protocol and why it is safe.
 //!
 //! | step | where |
 //! |---|---|
@@ -19,7 +18,7 @@ mod event;
 pub(crate) mod file;
 pub(crate) mod holdings;
 pub(crate) mod memory;
-mod outline;
+pub(crate) mod outline;
 pub(crate) mod protocol;
 pub(crate) mod survey;
 pub(crate) mod wire;
@@ -30,7 +29,7 @@ pub use self::event::{Outlook, RepairEvent, RepairStatus};
 pub use self::holdings::{Holdings, Span};
 use crate::error::{Corruption, Error, Op};
 
-/// The settings of a member that repairs itself. Begin with the default, and assign fields.
+/// The settings of a member's repair. Begin with the default, and assign fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RepairOptions {
@@ -50,34 +49,7 @@ impl Default for RepairOptions {
     }
 }
 
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "this member's history has forked from its peers', because a disk has lost entries: it may have \
-     committed entries that its peers never had. Move the directory away, and start the member as \
-     one that joins: its peers then repair it"
-)]
-struct Divergence;
-
 impl Error {
-    /// `Error` is released, and has no variant for this.
-    pub(crate) fn divergence(dir: &std::path::Path) -> Self {
-        Error::Io {
-            op: Op::Open,
-            path: dir.to_owned(),
-            source: std::io::Error::other(Divergence).into(),
-        }
-    }
-
-    /// Whether a member has stopped for good, because its state may differ from its cluster's. Its
-    /// directory opens no more. Under its old ID it can join again, with an empty directory and an
-    /// empty membership.
-    pub fn is_divergence(&self) -> bool {
-        let Error::Io { source, .. } = self else {
-            return false;
-        };
-        source.get_ref().is_some_and(|it| it.is::<Divergence>())
-    }
-
     /// Whether a file is corrupt, unreadable or missing, so that a member can
     /// [repair](crate::node::Node::prepare_repair) it. A file of another log or of another state
     /// machine is an operator's mistake, and no damage.

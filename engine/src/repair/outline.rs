@@ -3,7 +3,7 @@
 use crate::ids::{Index, NodeId};
 use crate::raft::history::{History, TermStart};
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Outline {
     pub history: History,
     pub committed: Index,

@@ -96,7 +96,7 @@ wire_fields! {
     Entry { index, term, kind, timestamp_ms, data }
 }
 
-/// This is the part that all releases read. `Envelope::history` adds the rest.
+/// `Envelope::history` adds the other members.
 impl Wire for Outline {
     fn put(&self, out: &mut Vec<u8>) {
         self.history.put(out);
@@ -113,7 +113,7 @@ impl Wire for Outline {
     }
 }
 
-/// `unheard` and `forked` come last, where older versions ignore them, and only if they are needed.
+/// `unheard` and `forked` come last, and only if they are needed.
 impl Wire for RepairStatus {
     fn put(&self, out: &mut Vec<u8>) {
         self.doubt.put(out);
@@ -133,15 +133,14 @@ impl Wire for RepairStatus {
             peers_in_doubt: Wire::take(bytes)?,
             holdings: Wire::take(bytes)?,
             missing: Wire::take(bytes)?,
-            // A released caller may pass other bytes after the status.
             unheard: Wire::take(bytes).unwrap_or_default(),
             forked: Wire::take(bytes).unwrap_or_default(),
         })
     }
 }
 
-/// The snapshot comes first among the spans, as a damaged one from index 0 on, which older versions
-/// pass over. It has a `prev_term` if the snapshot is on offer.
+/// The snapshot comes first among the spans, as a damaged one from index 0 on. It has a
+/// `prev_term` if the snapshot is on offer.
 impl Wire for Holdings {
     fn put(&self, out: &mut Vec<u8>) {
         let snapshot = self.snapshot_term.map(|term| Span {

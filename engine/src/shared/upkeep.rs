@@ -13,8 +13,6 @@ pub(crate) struct MemberState {
     pub due: Option<Memory>,
     /// The greatest doubt of the saves that have begun since the last one succeeded.
     pub unsettled_doubt: Option<Doubt>,
-    /// New segments have version 3, so their sparse records are masked.
-    pub masks: bool,
     /// What the scrub may still read. Negative after a large record.
     pub scrub_bytes: i64,
     /// The number of passes that the scrub has completed.

@@ -84,7 +84,7 @@ impl MemberStore<'_> {
     ) -> Job<Result<()>> {
         (self.0).prepare_repair(
             cause,
-            Some(self.memory(committed)),
+            self.memory(committed),
             state.map(|(meta, data)| (meta, Vec::new(), data)),
         )
     }

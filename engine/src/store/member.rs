@@ -112,10 +112,6 @@ impl Store {
             .map_or(0, |segment| segment.header.generation)
     }
 
-    pub(crate) fn mask_records(&self) {
-        self.shared.with_member(|member| member.masks = true);
-    }
-
     pub(crate) fn scrub_passes(&self) -> u64 {
         self.shared.with_member(|member| member.scrub_passes)
     }
@@ -150,13 +146,12 @@ impl Store {
     pub(crate) fn prepare_repair(
         &self,
         cause: Error,
-        memory: Option<Memory>,
+        memory: Memory,
         state: Option<(SnapshotMeta, Vec<TermStart>, Box<dyn SnapshotSource>)>,
     ) -> Job<Result<()>> {
         let shared = self.shared.clone();
-        let memory = memory.map(|memory| self.with_durable_index(memory));
+        let memory = self.with_durable_index(memory);
         Job::new(async move {
-            let memory = memory.ok_or(Error::Misuse("the node does not repair itself"))?;
             // Each part is worth trying even if an earlier one fails. A disk without a reserve may have no
             // room for the mark, but the promises need none.
             let marked = mark_suspect(&shared).await;

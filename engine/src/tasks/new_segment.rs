@@ -68,7 +68,7 @@ impl<'a> NewSegment<'a> {
             created_at_ms: shared.host.env.now_ms(),
         };
         let start = start_mark(&header);
-        let masks = shared.state().member.as_ref().is_some_and(|m| m.masks);
+        let masks = shared.state().member.is_some();
         buf.extend_from_slice(&header.encode_for(masks));
         let (tmp, file, mode) = if let Some(p) = prepared {
             sometimes!(PreparedUsed);

@@ -127,7 +127,7 @@ impl Scrub {
             Ok(((bytes, has_more), reader)) => {
                 let bytes = bytes.max(SECTOR) as u64;
                 shared.with_member(|member| member.scrub_bytes -= bytes as i64);
-                (shared.host.env).observe_repair(RepairEvent::Scrubbed { bytes });
+                (shared.host.env).observe(RepairEvent::Scrubbed { bytes }.into());
                 if has_more {
                     self.current = Some((target, reader));
                 } else {

@@ -8,6 +8,7 @@ use tracing::{Span, debug, debug_span, error, info, info_span, trace, trace_span
 
 use crate::event::{Event, Phase, Why};
 use crate::host::{Env, Host};
+use crate::repair::RepairEvent;
 
 /// Turns the events of a host into spans and events with the target `afterimage`.
 ///
@@ -107,6 +108,10 @@ impl Env for Tracer {
 fn trace_event(event: &Event) {
     match event {
         Event::Decided { what } => debug!(target: "afterimage", "{what}"),
+        Event::Repair(event) => match **event {
+            RepairEvent::Scrubbed { .. } => trace!(target: "afterimage", "{event}"),
+            _ => warn!(target: "afterimage", "{event}"),
+        },
         Event::Recovered(report) => {
             info!(
                 target: "afterimage",

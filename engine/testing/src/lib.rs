@@ -1,5 +1,5 @@
 //! Test helpers for the engine, the simulator, the OpenRaft adapter and the fuzzers: sample entries
-//! (`data`), fault injection (`hook`), disks (`memory`, `real`), and running a store's tasks to
+//! (`data`), fault injection (`hook`), disks (`memory`, `real`), a node's `peers`, and running a store's tasks to
 //! completion (`store`). A helper that returns no `Result` panics on an error.
 
 mod data;
@@ -7,6 +7,7 @@ mod heap;
 mod hook;
 mod inspect;
 mod memory;
+mod peers;
 mod real;
 mod store;
 mod wait;
@@ -16,6 +17,7 @@ pub use heap::{CountingAllocator, HeapUse, heap_of};
 pub use hook::{Call, Op, Switch, failing, hooked, hooked_writing_through};
 pub use inspect::inspect;
 pub use memory::Memory;
+pub use peers::{Peers, wire_bytes};
 pub use real::{files_in, host, open_on, open_seeded, segments};
 pub use store::{StoreExt, finish};
 pub use wait::wait_until;

@@ -7,10 +7,10 @@ use std::sync::{Arc, Mutex};
 use afterimage_engine::fs::OsFs;
 use afterimage_engine::host::CountingEnv;
 use afterimage_engine::node::{
-    Input, Loan, Node, NodeBuilder, NodeConfig, Output, Reply, Request, RequestKind, StateMachine,
-    Task,
+    Input, Loan, Node, NodeBuilder, Output, Reply, Request, RequestKind, StateMachine, Task,
 };
-use afterimage_engine::raft::{self, Change, Message, Refused};
+use afterimage_engine::raft::{self, Change, Refused};
+use afterimage_engine::repair::Envelope;
 use afterimage_engine::store::{Options, SnapshotSource};
 use afterimage_engine::{Env, Event, Host, Index, Membership, NodeId, Step};
 use afterimage_testing::source;
@@ -69,7 +69,7 @@ pub struct Cluster {
     founders: Vec<NodeId>,
     nodes: BTreeMap<NodeId, Node<Chain>>,
     envs: BTreeMap<NodeId, Arc<TestEnv>>,
-    network: VecDeque<Message>,
+    network: VecDeque<Envelope>,
     pub cut_off: BTreeSet<NodeId>,
     /// Set if the nodes lend their state machines.
     backlog_max: Option<u64>,
@@ -122,36 +122,31 @@ impl Cluster {
                 fs: Arc::new(OsFs),
                 env: env.clone(),
             };
-            let config = NodeConfig {
-                raft: raft::Config {
-                    id,
-                    membership: if self.founders.contains(&id) {
-                        Membership::of(self.founders.clone())
-                    } else {
-                        Membership::default()
-                    },
-                    append_bytes_max: 4096,
-                    inflight_max: 4,
-                    ..raft::Config::default()
+            let config = raft::Config {
+                id,
+                membership: if self.founders.contains(&id) {
+                    Membership::of(self.founders.clone())
+                } else {
+                    Membership::default()
                 },
-                store: Options {
+                append_bytes_max: 4096,
+                inflight_max: 4,
+                ..raft::Config::default()
+            };
+            let dir = self.dir.path().join(format!("n{id}"));
+            let mut builder = NodeBuilder::new(config)
+                .store(Options {
                     segment_bytes: 4096,
                     cache_bytes: 1024,
                     chunk_bytes: 256,
                     ..Options::default()
-                },
-                snapshot_every: 50,
-            };
-            let dir = self.dir.path().join(format!("n{id}"));
-            let open = match self.backlog_max {
-                None => Node::open(host, &dir, config, Chain::default()),
-                Some(max) => {
-                    NodeBuilder::new(config)
-                        .lend_machine(max)
-                        .open(host, &dir, Chain::default())
-                }
-            };
-            let (node, _) = open.run().unwrap();
+                })
+                .snapshot_every(50)
+                .may_found(!dir.exists());
+            if let Some(max) = self.backlog_max {
+                builder = builder.lend_machine(max);
+            }
+            let (node, _) = builder.open(host, &dir, Chain::default()).run().unwrap();
             self.nodes.insert(id, node);
             self.envs.insert(id, env);
         }
@@ -165,8 +160,8 @@ impl Cluster {
         self.open_all();
     }
 
-    fn is_cut(&self, message: &Message) -> bool {
-        self.cut_off.contains(&message.from) || self.cut_off.contains(&message.to)
+    fn is_cut(&self, message: &Envelope) -> bool {
+        self.cut_off.contains(&message.sender()) || self.cut_off.contains(&message.receiver())
     }
 
     /// One tick for each node, then steps and messages until nothing is left to do.
@@ -188,7 +183,7 @@ impl Cluster {
             if let Some(message) = self.network.pop_front() {
                 quiet = false;
                 if !self.is_cut(&message) {
-                    let to = message.to;
+                    let to = message.receiver();
                     self.node(to).handle(Input::Message(message)).unwrap();
                     self.take_outputs(to);
                 }
@@ -222,7 +217,7 @@ impl Cluster {
     }
 
     fn take_outputs(&mut self, id: NodeId) {
-        for output in self.node(id).outputs() {
+        for output in self.nodes.get_mut(&id).unwrap().outputs() {
             match output {
                 Output::Send(message) => self.network.push_back(message),
                 Output::Reply {

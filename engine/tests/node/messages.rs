@@ -7,34 +7,37 @@ use std::sync::Arc;
 
 use afterimage_engine::host::CountingEnv;
 use afterimage_engine::node::session::{Command, Limits, Sessions};
-use afterimage_engine::node::{Input, Node, NodeConfig, Output, Request, RequestKind, Task};
+use afterimage_engine::node::{Input, Node, NodeBuilder, Output, Request, RequestKind, Task};
 use afterimage_engine::raft::{self, Body, LogView, Message};
 use afterimage_engine::store::Options;
 use afterimage_engine::{Entry, EntryKind, Host, Index, Membership, NodeId, SnapshotMeta, Term};
-use afterimage_testing::Memory;
+use afterimage_testing::{Memory, Peers};
 
 use super::cluster::Chain;
 
-fn open(disk: &Memory) -> Node<Chain> {
+/// Member 1 of three. Member 4 is a stranger.
+fn open(disk: &Memory) -> (Node<Chain>, Peers) {
     let host = Host {
         fs: Arc::new(disk.clone()),
         env: Arc::new(CountingEnv::default()),
     };
-    let config = NodeConfig {
-        raft: raft::Config {
-            membership: Membership::of([1, 2, 3].map(NodeId)),
-            election_ticks: 3,
-            ..raft::Config::default()
-        },
-        store: Options {
+    let config = raft::Config {
+        membership: Membership::of([1, 2, 3].map(NodeId)),
+        election_ticks: 3,
+        ..raft::Config::default()
+    };
+    let builder = NodeBuilder::new(config)
+        .store(Options {
             segment_bytes: 256,
             reserve_bytes: 0,
             ..Options::default()
-        },
-        snapshot_every: 5,
-    };
-    let open = Node::open(host, Path::new("node"), config, Chain::default());
-    open.run().unwrap().0
+        })
+        .snapshot_every(5)
+        .may_found(true);
+    let open = builder.open(host, Path::new("node"), Chain::default());
+    let (mut node, _) = open.run().unwrap();
+    let peers = Peers::greet(&mut node, NodeId(1), &[2, 3, 4].map(NodeId));
+    (node, peers)
 }
 
 struct Random(u64);
@@ -175,7 +178,8 @@ fn command(client: u64) -> Request {
 /// Returns the reasons for which messages were refused.
 fn run(seed: u64) -> BTreeSet<String> {
     let (mut random, disk) = (Random(seed), Memory::default());
-    let (mut node, mut reasons) = (open(&disk), BTreeSet::new());
+    let (mut node, peers) = open(&disk);
+    let mut reasons = BTreeSet::new();
     for round in 0..300 {
         match random.below(10) {
             0 | 1 => node.handle(Input::Tick).unwrap(),
@@ -187,14 +191,14 @@ fn run(seed: u64) -> BTreeSet<String> {
                 }
             }
             _ => {
-                let message = random.message(&node);
+                let message = peers.envelope(random.message(&node));
                 match node.check_message(&message).unwrap() {
                     Ok(()) => node.handle(Input::Message(message)).unwrap(),
                     Err(why) => drop(reasons.insert(why.to_string())),
                 }
             }
         }
-        node.outputs();
+        node.outputs().for_each(drop);
     }
     drop(node);
     open(&disk);
@@ -218,7 +222,7 @@ fn a_checked_message_never_breaks_the_node() {
 
 #[test]
 fn requests_that_are_handled_together_share_a_batch_and_a_message() {
-    let mut node = open(&Memory::default());
+    let (mut node, peers) = open(&Memory::default());
     // The host runs the writer itself.
     let mut writer = node.store().writer();
     let mut deliver = |node: &mut Node<Chain>, body| {
@@ -229,7 +233,7 @@ fn requests_that_are_handled_together_share_a_batch_and_a_message() {
             term,
             body,
         };
-        node.handle(Input::Message(message)).unwrap();
+        node.handle(peers.input(message)).unwrap();
         while writer.has_work() {
             writer.step().unwrap();
         }
@@ -246,21 +250,21 @@ fn requests_that_are_handled_together_share_a_batch_and_a_message() {
             match_index: Index(1),
         },
     );
-    node.outputs();
+    node.outputs().for_each(drop);
 
     node.handle_requests((0..10).map(command)).unwrap();
     assert_eq!(node.store().status().queued, 1);
-    let [Output::Send(message)] = &node.outputs()[..] else {
+    let [Output::Send(envelope)] = &Vec::from_iter(node.outputs())[..] else {
         panic!("not one message");
     };
-    assert!(matches!(&message.body, Body::Append { entries, .. } if entries.len() == 10));
+    assert_eq!(envelope.entries().len(), 10);
     deliver(
         &mut node,
         Body::AppendAccepted {
             match_index: Index(11),
         },
     );
-    assert_eq!(node.outputs().len(), 10, "the answers");
+    assert_eq!(node.outputs().count(), 10, "the answers");
 
     let save = node.begin_save().unwrap();
     assert!(node.begin_save().is_none() && !node.has_work(Task::Save));
@@ -282,8 +286,8 @@ fn a_snapshot_with_a_session_from_its_future_is_an_error() {
         done: true,
     };
     let (from, to, term) = (NodeId(2), NodeId(1), Term(1));
-    let mut node = open(&Memory::default());
-    node.handle(Input::Message(Message {
+    let (mut node, peers) = open(&Memory::default());
+    node.handle(peers.input(Message {
         from,
         to,
         term,

@@ -8,19 +8,22 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use afterimage_disk::disk::{Fates, SimFs};
 use afterimage_engine::host::CountingEnv;
+use afterimage_engine::node::session::Command;
 use afterimage_engine::node::{
-    Input, Node, NodeBuilder, NodeConfig, Output, Reply, Request, RequestKind, StateMachine, Task,
+    Input, Node, NodeBuilder, Output, Reply, Request, RequestKind, StateMachine, Task,
 };
-use afterimage_engine::raft::{self, Message};
-use afterimage_engine::store::{Options, SnapshotSource};
-use afterimage_engine::{Host, Index, Membership, NodeId, Step};
-use afterimage_testing::source;
+use afterimage_engine::raft;
+use afterimage_engine::repair::Envelope;
+use afterimage_engine::store::{Batch, Options, SnapshotSource, Store};
+use afterimage_engine::{Entry, Host, Index, Membership, NodeId, Step, Term};
+use afterimage_testing::{source, vote};
 
 pub const KIB: u64 = 1 << 10;
 pub const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 pub const SNAPSHOT_BYTES: u64 = 1024 * KIB;
 pub const COMMAND_BYTES: u64 = 2 * KIB;
 pub const ELECTION_TICKS: u32 = 10;
+const DIR: &str = "/raft";
 
 /// Counts its commands. Its snapshot is padded to a given size.
 pub struct Counter {
@@ -59,10 +62,8 @@ impl StateMachine for Counter {
 pub struct Cluster {
     pub disks: BTreeMap<NodeId, SimFs>,
     pub nodes: BTreeMap<NodeId, Node<Counter>>,
-    /// Whether the next start calls `follow_space`.
-    pub follows_space: bool,
     state_bytes: u64,
-    network: VecDeque<Message>,
+    network: VecDeque<Envelope>,
     /// The number of acknowledged commands.
     pub done: u64,
     /// The ticks at which a node's writer was waiting for space.
@@ -87,7 +88,6 @@ impl Cluster {
         Cluster {
             disks,
             nodes: BTreeMap::new(),
-            follows_space: true,
             state_bytes,
             network: VecDeque::new(),
             done,
@@ -111,24 +111,38 @@ impl Cluster {
         }
     }
 
+    fn boot(&mut self, id: NodeId) -> Host {
+        self.starts += 1;
+        Host {
+            fs: self.disks[&id].boot(),
+            env: Arc::new(CountingEnv::after(self.starts << 32)),
+        }
+    }
+
+    /// Appends the same commands to each log, without a node and so without a snapshot, until a disk
+    /// is full. Returns whether any command has reached all logs.
+    pub fn fill_logs(&mut self) -> bool {
+        let stores = NODES.map(|id| {
+            let open = Store::open(self.boot(id), Path::new(DIR), options());
+            open.run().unwrap().0
+        });
+        let done_before = self.done;
+        while stores.iter().all(|store| append(store, self.done + 1)) {
+            self.done += 1;
+        }
+        self.done > done_before
+    }
+
     pub fn start(&mut self, ids: &[NodeId]) {
         for &id in ids {
-            self.starts += 1;
-            let host = Host {
-                fs: self.disks[&id].boot(),
-                env: Arc::new(CountingEnv::after(self.starts << 32)),
-            };
-            let mut builder = NodeBuilder::new(config(id));
-            if self.follows_space {
-                builder = builder.follow_space(SNAPSHOT_BYTES);
-            }
+            let host = self.boot(id);
             let machine = Counter {
                 count: 0,
                 state_bytes: self.state_bytes,
                 arriving: Vec::new(),
                 snapshots: self.snapshots.clone(),
             };
-            let opened = builder.open(host, Path::new("/raft"), machine).run();
+            let opened = builder(id).open(host, Path::new(DIR), machine).run();
             self.nodes.insert(id, opened.unwrap().0);
         }
     }
@@ -183,7 +197,7 @@ impl Cluster {
             }
             for message in self.network.drain(..) {
                 is_busy = true;
-                if let Some(node) = self.nodes.get_mut(&message.to) {
+                if let Some(node) = self.nodes.get_mut(&message.receiver()) {
                     node.handle(Input::Message(message)).unwrap();
                 }
             }
@@ -232,22 +246,45 @@ impl Cluster {
     }
 }
 
-fn config(id: NodeId) -> NodeConfig {
-    NodeConfig {
-        raft: raft::Config {
-            id,
-            membership: Membership::of(NODES),
-            election_ticks: ELECTION_TICKS,
-            append_bytes_max: 4 << 10,
-            ..raft::Config::default()
-        },
-        store: Options {
-            segment_bytes: 128 * KIB,
-            reserve_bytes: 256 * KIB,
-            chunk_bytes: 8 << 10,
-            trailing_entries: 5000,
-            ..Options::default()
-        },
-        snapshot_every: 100_000,
+/// Appends the command of this number, unless the log has it. Returns whether it is durable.
+fn append(store: &Store, sequence: u64) -> bool {
+    if store.status().last_index < Index(sequence) {
+        let command = Command {
+            client: 1,
+            sequence,
+            body: &[1; COMMAND_BYTES as usize],
+        };
+        let entry = Entry::command(Index(sequence), Term(1), command.encode());
+        let mut batch = Batch::from(vec![entry]);
+        batch.hard_state = (sequence == 1).then(|| vote(1, 1));
+        store.submit(batch).unwrap();
     }
+    let mut writer = store.writer();
+    while writer.step().unwrap() == Step::Ran {}
+    store.durable_index() >= Index(sequence)
+}
+
+fn options() -> Options {
+    Options {
+        segment_bytes: 128 * KIB,
+        reserve_bytes: 256 * KIB,
+        chunk_bytes: 8 << 10,
+        trailing_entries: 5000,
+        ..Options::default()
+    }
+}
+
+fn builder(id: NodeId) -> NodeBuilder {
+    let config = raft::Config {
+        id,
+        membership: Membership::of(NODES),
+        election_ticks: ELECTION_TICKS,
+        append_bytes_max: 4 << 10,
+        ..raft::Config::default()
+    };
+    NodeBuilder::new(config)
+        .store(options())
+        .snapshot_every(100_000)
+        .follow_space(SNAPSHOT_BYTES)
+        .may_found(true)
 }

@@ -1,4 +1,4 @@
-//! `NodeBuilder::follow_space`: clusters whose log would fill their disks, or has filled them.
+//! Clusters whose log would fill their disks, or has filled them.
 
 use afterimage_engine::{Index, NodeId};
 
@@ -6,26 +6,18 @@ use super::small_disks::{COMMAND_BYTES, Cluster, ELECTION_TICKS, KIB, NODES, SNA
 
 const DISKS: [u64; 3] = [1200; 3];
 
-/// Nodes without `follow_space` have filled their disks, and after a restart they commit nothing.
+/// Logs without a snapshot have filled their disks, and take no further entry after a restart.
 fn filled(disk_kib: [u64; 3]) -> Cluster {
     let mut cluster = Cluster::new(disk_kib, 4);
-    cluster.follows_space = false;
-    cluster.start(&NODES);
     for seed in 0..100 {
-        while cluster.write(10 * ELECTION_TICKS) {}
-        assert_eq!(cluster.snapshots(), 0);
-        cluster.cut_power(seed);
         // An open may free a little, such as the unused end of a segment that it replaces.
-        let mut copy = cluster.fork();
-        copy.follows_space = false;
-        copy.start(&NODES);
-        copy.write(10 * ELECTION_TICKS);
-        if copy.nodes.values().all(|node| node.commit_index().0 == 0) {
+        let has_grown = cluster.fill_logs();
+        cluster.cut_power(seed);
+        if !has_grown {
             return cluster;
         }
-        cluster = copy;
     }
-    panic!("the cluster never gets stuck");
+    panic!("the logs never get stuck");
 }
 
 #[test]
@@ -83,19 +75,6 @@ fn a_full_cluster_recovers_from_a_power_cut_at_any_step_of_its_recovery() {
         cluster.start(&NODES[..2]);
         cluster.write_kib(20);
     }
-}
-
-#[test]
-fn a_full_cluster_is_upgraded_node_by_node() {
-    let mut cluster = filled(DISKS);
-    cluster.start(&NODES);
-    cluster.follows_space = true;
-    for id in NODES {
-        cluster.write(5 * ELECTION_TICKS);
-        cluster.nodes.remove(&id);
-        cluster.start(&[id]);
-    }
-    cluster.write_kib(1200);
 }
 
 #[test]
@@ -161,26 +140,26 @@ fn a_state_that_does_not_fit_is_tried_ever_less_often_until_the_disk_grows() {
 
 #[cfg(feature = "mutants")]
 mod with_a_seeded_bug {
-    use afterimage_engine::__private::LaterRule;
+    use afterimage_engine::rule::Rule;
 
     #[test]
     #[should_panic(expected = "stuck after")]
     fn snapshots_that_ignore_free_space_leave_the_cluster_stuck() {
-        let _broken = LaterRule::SnapshotsFollowFreeSpace.broken();
+        let _broken = Rule::SnapshotsFollowFreeSpace.broken();
         super::a_log_that_would_fill_its_disk_never_waits_for_space();
     }
 
     #[test]
     #[should_panic(expected = "stuck after")]
     fn a_trail_that_ignores_free_space_leaves_the_cluster_stuck() {
-        let _broken = LaterRule::TrailsFollowFreeSpace.broken();
+        let _broken = Rule::TrailsFollowFreeSpace.broken();
         super::a_log_that_would_fill_its_disk_never_waits_for_space();
     }
 
     #[test]
     #[should_panic(expected = "stuck after")]
     fn a_full_cluster_stays_stuck_without_the_reserve() {
-        let _broken = LaterRule::FullLogsCanCommit.broken();
+        let _broken = Rule::FullLogsCanCommit.broken();
         super::any_majority_of_a_full_cluster_recovers();
     }
 }

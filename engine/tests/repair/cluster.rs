@@ -1,5 +1,6 @@
 //! A cluster of nodes on real files, driven by hand.
 
+use std::assert_matches;
 use std::fs;
 use std::io::Cursor;
 use std::path::{Path, PathBuf};
@@ -8,12 +9,12 @@ use std::sync::{Arc, Mutex};
 use afterimage_engine::fs::OsFs;
 use afterimage_engine::host::CountingEnv;
 use afterimage_engine::node::{
-    Input, Node, NodeBuilder, NodeConfig, Request, RequestKind, StateMachine, Task,
+    Input, Node, NodeBuilder, Output, Request, RequestKind, StateMachine, Task,
 };
 use afterimage_engine::repair::{Envelope, RepairEvent, RepairOptions};
 use afterimage_engine::store::{Options, SnapshotSource};
 use afterimage_engine::{Env, Error, Event, Host, Index, Membership, NodeId, raft};
-use afterimage_testing::{files_in, segments};
+use afterimage_testing::{Memory, Peers, files_in, segments};
 
 pub struct Stateless;
 
@@ -44,9 +45,10 @@ impl Env for Watching {
     fn random(&self) -> u64 {
         self.0.random().wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 8
     }
-    fn observe(&self, _: Event) {}
-    fn observe_repair(&self, event: RepairEvent) {
-        self.1.lock().unwrap().push(event);
+    fn observe(&self, event: Event) {
+        if let Event::Repair(event) = event {
+            self.1.lock().unwrap().push(*event);
+        }
     }
 }
 
@@ -54,8 +56,7 @@ impl Env for Watching {
 pub struct Cluster {
     dir: tempfile::TempDir,
     pub env: Arc<Watching>,
-    /// `None`: the nodes do not repair themselves.
-    pub options: Option<RepairOptions>,
+    options: RepairOptions,
     pub nodes: Vec<Option<Node<Stateless>>>,
     /// No message gets from the first member to the second.
     cut: Option<(NodeId, NodeId)>,
@@ -65,29 +66,22 @@ pub struct Cluster {
     /// The members with a higher ID join later.
     pub founders: u64,
     pub may_found: bool,
-    /// Otherwise the transport is one that was written for 0.1.2.
-    pub carries_history: bool,
     pub trailing_entries: u64,
     /// Those with which nodes have stopped.
     pub errors: Vec<Error>,
 }
 
 impl Cluster {
-    pub fn new(size: u64, options: Option<RepairOptions>) -> Self {
-        Cluster::with_cut(size, options, None)
+    pub fn new(size: u64) -> Self {
+        Cluster::with(size, RepairOptions::default(), None)
     }
 
     /// The cut begins after the handshakes.
-    pub fn with_cut(
-        size: u64,
-        options: Option<RepairOptions>,
-        cut: Option<(NodeId, NodeId)>,
-    ) -> Self {
+    pub fn with(size: u64, options: RepairOptions, cut: Option<(NodeId, NodeId)>) -> Self {
         let mut cluster = Cluster {
             cut: None,
             pieces: Vec::new(),
             pieces_max: usize::MAX,
-            carries_history: true,
             trailing_entries: 0,
             founders: size,
             may_found: true,
@@ -126,25 +120,23 @@ impl Cluster {
 
     pub fn open(&mut self, id: u64) -> Result<(), Error> {
         let founders = (1..=self.founders).filter(|_| id <= self.founders);
-        let mut builder = NodeBuilder::new(NodeConfig {
-            raft: raft::Config {
-                id: NodeId(id),
-                membership: Membership::of(founders.map(NodeId)),
-                election_ticks: 10,
-                ..raft::Config::default()
-            },
-            store: Options {
+        let config = raft::Config {
+            id: NodeId(id),
+            membership: Membership::of(founders.map(NodeId)),
+            election_ticks: 10,
+            ..raft::Config::default()
+        };
+        let builder = NodeBuilder::new(config)
+            .store(Options {
                 segment_bytes: 2048,
                 reserve_bytes: 0,
                 chunk_bytes: 1024,
                 trailing_entries: self.trailing_entries,
                 ..Options::default()
-            },
-            snapshot_every: 1000,
-        });
-        if let Some(options) = self.options {
-            builder = builder.repair_itself(options).may_found(self.may_found);
-        }
+            })
+            .snapshot_every(1000)
+            .repair_itself(self.options)
+            .may_found(self.may_found);
         let dir = self.close(id);
         self.nodes[id as usize - 1] = Some(builder.open(self.host(), &dir, Stateless).run()?.0);
         Ok(())
@@ -154,33 +146,23 @@ impl Cluster {
         loop {
             let mut mail = Vec::new();
             for node in self.nodes.iter_mut().flatten() {
-                while let Some(task) = Task::ALL.into_iter().find(|task| node.has_work(*task)) {
-                    node.step(task).unwrap();
-                }
-                mail.extend(node.drain_envelopes());
-                mail.extend(
-                    node.outputs()
-                        .into_iter()
-                        .filter_map(|output| match output {
-                            afterimage_engine::node::Output::Send(message) => Some(message.into()),
-                            afterimage_engine::node::Output::Reply { .. } => None,
-                        }),
-                );
+                run_tasks(node);
+                mail.extend(node.outputs().filter_map(|output| match output {
+                    Output::Send(envelope) => Some(envelope),
+                    Output::Reply { .. } => None,
+                }));
             }
             if mail.is_empty() {
                 return;
             }
             for sent in mail {
                 let (from, to, bytes) = (sent.sender(), sent.receiver(), sent.attachment());
-                let parts = |bytes| Envelope::from_parts(from, to, sent.message().cloned(), bytes);
+                let history = sent.history();
+                let parts = |bytes| {
+                    Envelope::from_parts(from, to, sent.message().cloned(), bytes, &history)
+                };
                 assert_eq!(parts(&bytes).as_ref(), Some(&sent));
                 assert!((1..bytes.len()).all(|len| parts(&bytes[..len]).is_none()));
-                let history = if self.carries_history {
-                    sent.history()
-                } else {
-                    Vec::new()
-                };
-                let sent = parts(&bytes).unwrap().with_history(&history).unwrap();
                 if sent.name() == "fetched-piece" {
                     if self.pieces_to(to) == self.pieces_max {
                         continue;
@@ -190,8 +172,8 @@ impl Cluster {
                 if let Some(node) = &mut self.nodes[to.0 as usize - 1]
                     && self.cut != Some((from, to))
                 {
-                    node.check_envelope(&sent).unwrap().unwrap();
-                    node.handle_envelope(sent).unwrap();
+                    node.check_message(&sent).unwrap().unwrap();
+                    node.handle(Input::Message(sent)).unwrap();
                 }
             }
         }
@@ -205,7 +187,7 @@ impl Cluster {
         for _ in 0..count {
             for place in &mut self.nodes {
                 if let Some(Err(error)) = place.as_mut().map(|node| node.handle(Input::Tick)) {
-                    assert!(error.is_divergence(), "{error}");
+                    assert_matches!(error, Error::Forked { .. });
                     self.errors.push(error);
                     *place = None;
                 }
@@ -301,6 +283,35 @@ impl Cluster {
 
     pub fn take_events(&self) -> Vec<RepairEvent> {
         std::mem::take(&mut self.env.1.lock().unwrap())
+    }
+}
+
+/// Member 1 of two, whose peer is played by the test.
+pub fn lone_follower(disk: &Memory, backlog_max: Option<u64>) -> (Node<Stateless>, Peers) {
+    let config = raft::Config {
+        membership: Membership::of([1, 2].map(NodeId)),
+        ..raft::Config::default()
+    };
+    let mut builder = NodeBuilder::new(config).may_found(true).store(Options {
+        segment_bytes: 2048,
+        reserve_bytes: 0,
+        ..Options::default()
+    });
+    if let Some(max) = backlog_max {
+        builder = builder.lend_machine(max);
+    }
+    let host = Host {
+        fs: Arc::new(disk.clone()),
+        env: Arc::<Watching>::default(),
+    };
+    let (mut node, _) = builder.open(host, "1".as_ref(), Stateless).run().unwrap();
+    let peers = Peers::greet(&mut node, NodeId(1), &[NodeId(2)]);
+    (node, peers)
+}
+
+pub fn run_tasks(node: &mut Node<Stateless>) {
+    while let Some(task) = Task::ALL.into_iter().find(|task| node.has_work(*task)) {
+        node.step(task).unwrap();
     }
 }
 

@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use afterimage_engine::fs::OsFs;
 use afterimage_engine::inspect::Inspector;
-use afterimage_engine::raft::Change;
-use afterimage_engine::repair::{Doubt, RepairEvent, RepairOptions};
+use afterimage_engine::repair::{Doubt, RepairEvent};
 use afterimage_engine::{Error, NodeId};
 
 use super::cluster::{Cluster, copy_files};
@@ -19,7 +18,7 @@ fn inspect(dir: &Path) -> Inspector {
 /// Members 1 and 2 have committed an entry that member 3 lacks, and all are closed. Member 2 has a
 /// backup from before that entry.
 fn closed_after_a_write() -> Cluster {
-    let mut cluster = Cluster::new(3, Some(RepairOptions::default()));
+    let mut cluster = Cluster::new(3);
     cluster.transfer(1);
     cluster.ticks(20);
     cluster.back_up(2);
@@ -86,7 +85,7 @@ fn a_mark_takes_back_an_old_consent_and_needs_the_file_member() {
 
 #[test]
 fn founders_that_restart_before_their_first_election_have_no_doubt() {
-    let mut cluster = Cluster::new(3, Some(RepairOptions::default()));
+    let mut cluster = Cluster::new(3);
     for id in 1..=3 {
         fs::remove_dir_all(cluster.close(id)).unwrap();
     }
@@ -100,7 +99,7 @@ fn founders_that_restart_before_their_first_election_have_no_doubt() {
 
 #[test]
 fn a_server_that_waits_to_be_added_reports_no_waiting_cluster() {
-    let mut cluster = Cluster::new(1, Some(RepairOptions::default()));
+    let mut cluster = Cluster::new(1);
     cluster.nodes.push(None);
     cluster.open(2).unwrap();
     cluster.ticks(100);
@@ -110,7 +109,7 @@ fn a_server_that_waits_to_be_added_reports_no_waiting_cluster() {
 
 #[test]
 fn only_a_member_that_a_peer_remembers_reports_a_repair() {
-    let mut cluster = Cluster::new(3, Some(RepairOptions::default()));
+    let mut cluster = Cluster::new(3);
     let reports = |cluster: &Cluster| {
         let mut events = cluster.take_events();
         events.retain(|event| !matches!(event, RepairEvent::Scrubbed { .. }));
@@ -133,38 +132,11 @@ fn only_a_member_that_a_peer_remembers_reports_a_repair() {
     assert_eq!(events.last(), Some(&RepairEvent::Repaired));
 }
 
-#[test]
-fn a_new_member_joins_a_leader_without_repair() {
-    let mut cluster = Cluster::new(1, None);
-    cluster.options = Some(RepairOptions::default());
-    let id = cluster.add_learner();
-    cluster.change(Change::Promote(id));
-    cluster.propose(b"needs both");
-    assert!(cluster.is_sound());
-}
-
-#[test]
-fn a_wiped_member_that_has_met_a_witness_follows_no_leader_without_repair() {
-    let mut cluster = Cluster::new(3, None);
-    cluster.transfer(1);
-    cluster.options = Some(RepairOptions::default());
-    (2..=3).for_each(|id| cluster.open(id).unwrap());
-    cluster.ticks(30);
-    fs::remove_dir_all(cluster.close(3)).unwrap();
-    cluster.may_found = false;
-    for _ in 0..2 {
-        cluster.open(3).unwrap();
-        cluster.ticks(30);
-        assert!(cluster.node(1).is_leader());
-        assert_eq!(cluster.node(3).doubt(), Some(Doubt::Votes));
-    }
-}
-
 /// Release 0.1.4 wrote this directory for member 2, which had heard a leader and had no entry yet.
 #[test]
 fn a_stored_join_index_opens_as_a_doubt() {
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/joiner-of-0.1.4");
-    let mut cluster = Cluster::new(1, Some(RepairOptions::default()));
+    let mut cluster = Cluster::new(1);
     copy_files(&golden, &cluster.path(2));
     let member = inspect(&cluster.path(2)).member().unwrap().unwrap();
     assert_eq!(

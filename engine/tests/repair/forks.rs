@@ -1,21 +1,22 @@
 //! A rollback whose only witness returns after the others have gone on.
 
+use std::assert_matches;
 use std::fs;
 use std::sync::Arc;
 
 use afterimage_engine::__private::replaces_unchecked;
 use afterimage_engine::fs::OsFs;
 use afterimage_engine::inspect::Inspector;
-use afterimage_engine::node::{NodeBuilder, NodeConfig};
+use afterimage_engine::node::Input;
 use afterimage_engine::raft::{Body, Message};
-use afterimage_engine::repair::{Envelope, RepairOptions};
-use afterimage_engine::{Entry, EntryKind, Index, Membership, NodeId, SnapshotMeta, Term};
+use afterimage_engine::{Entry, EntryKind, Error, Index, Membership, NodeId, SnapshotMeta, Term};
+use afterimage_testing::{Memory, Peers, wire_bytes};
 
-use super::cluster::{Cluster, Stateless};
+use super::cluster::{Cluster, lone_follower, run_tasks};
 
 /// Member 1 is closed, and alone has a history with `commands` more. Members 2 and 3 have a leader.
 fn forked(reuses_term: bool, commands: usize) -> Cluster {
-    let mut cluster = Cluster::new(3, Some(RepairOptions::default()));
+    let mut cluster = Cluster::new(3);
     cluster.transfer(2);
     cluster.ticks(10);
     cluster.close(3);
@@ -53,7 +54,7 @@ fn the_witness_stops_with_its_log(cluster: &mut Cluster) {
     let before = log_of(cluster, 1);
     cluster.open(1).unwrap();
     cluster.ticks(60);
-    assert!(cluster.open(1).is_err_and(|it| it.is_divergence()));
+    assert_matches!(cluster.open(1), Err(Error::Forked { .. }));
     assert_eq!((cluster.errors.len(), log_of(cluster, 1)), (1, before));
 }
 
@@ -95,7 +96,7 @@ fn snapshots_and_many_later_terms_hide_no_fork() {
 
 #[test]
 fn a_member_that_was_only_away_catches_up_across_many_terms() {
-    let mut cluster = Cluster::new(3, Some(RepairOptions::default()));
+    let mut cluster = Cluster::new(3);
     cluster.transfer(2);
     cluster.close(1);
     cluster.trailing_entries = 1000;
@@ -109,7 +110,7 @@ fn a_member_that_was_only_away_catches_up_across_many_terms() {
 
 #[test]
 fn a_fork_is_noticed_although_the_witness_has_a_snapshot_of_many_later_terms() {
-    let mut cluster = Cluster::new(3, Some(RepairOptions::default()));
+    let mut cluster = Cluster::new(3);
     cluster.ticks(10);
     for id in [2, 3] {
         cluster.back_up(id);
@@ -131,16 +132,12 @@ fn a_fork_is_noticed_although_the_witness_has_a_snapshot_of_many_later_terms() {
     cluster.propose(b"the second history");
     cluster.open(1).unwrap();
     cluster.ticks(60);
-    assert!(cluster.open(1).is_err_and(|it| it.is_divergence()));
+    assert_matches!(cluster.open(1), Err(Error::Forked { .. }));
     assert_eq!(cluster.node(2).repair_status().forked, [NodeId(1)]);
 }
 
-fn bytes(numbers: &[u64]) -> Vec<u8> {
-    Vec::from_iter(numbers.iter().flat_map(|it| it.to_le_bytes()))
-}
-
 /// The only piece of a snapshot that ends with entry `last` of term `last`.
-fn snapshot_piece(last: u64) -> Envelope {
+fn snapshot_piece(last: u64) -> Message {
     let body = Body::Snapshot {
         meta: SnapshotMeta {
             last_index: Index(last),
@@ -151,12 +148,12 @@ fn snapshot_piece(last: u64) -> Envelope {
         data: Vec::new(),
         done: true,
     };
-    Envelope::from(Message {
+    Message {
         from: NodeId(2),
         to: NodeId(1),
         term: Term(last),
         body,
-    })
+    }
 }
 
 /// Term `n` begins with entry `n`, and has the nonce `11 n`.
@@ -165,10 +162,10 @@ fn terms(terms: std::ops::RangeInclusive<u64>) -> Vec<u64> {
 }
 
 #[test]
-fn the_earlier_terms_of_a_snapshot_follow_the_outline_that_older_versions_read() {
+fn the_earlier_terms_of_a_snapshot_follow_the_outline() {
     let golden = [&[17], &terms(14..=30)[..], &[30, 30, 0, 13], &terms(1..=13)].concat();
-    let envelope = snapshot_piece(30).with_history(&bytes(&golden));
-    assert_eq!(envelope.unwrap().history(), bytes(&golden));
+    let envelope = Peers::default().envelope_with(snapshot_piece(30), &golden);
+    assert_eq!(envelope.history(), wire_bytes(&golden));
 }
 
 #[test]
@@ -179,8 +176,8 @@ fn the_other_members_follow_the_earlier_terms_of_a_snapshot() {
         [&[17], &newest[..], &[30, 30, 0, 0], &members].concat(),
         [&[17], &newest[..], &[30, 30, 0, 1, 13, 13, 143], &members].concat(),
     ] {
-        let envelope = snapshot_piece(30).with_history(&bytes(&golden));
-        assert_eq!(envelope.unwrap().history(), bytes(&golden));
+        let envelope = Peers::default().envelope_with(snapshot_piece(30), &golden);
+        assert_eq!(envelope.history(), wire_bytes(&golden));
     }
 }
 
@@ -192,23 +189,17 @@ fn a_snapshot_that_lacks_the_term_of_a_commit_is_taken_only_after_an_older_relea
         (2..=65_537, true, false),
         (3..=65_538, false, false),
     ] {
-        let mut cluster = Cluster::new(2, None);
-        let builder = NodeBuilder::new(NodeConfig::default());
-        let builder = builder.repair_itself(RepairOptions::default());
-        let opened = builder.open(cluster.host(), &cluster.path(9), Stateless);
-        let (mut node, _) = opened.run().unwrap();
-        node.handle_envelope(blank_entry(&[11])).unwrap();
-        node.handle_envelope(blank_entry(&[11, 22])).unwrap();
-        cluster.close(2);
-        cluster.nodes[0] = Some(node);
-        cluster.settle();
+        let (mut node, peers) = lone_follower(&Memory::default(), None);
+        node.handle(blank_entry(peers, &[11])).unwrap();
+        node.handle(blank_entry(peers, &[11, 22])).unwrap();
+        run_tasks(&mut node);
         let (first, last) = (*known.start(), *known.end());
         let forgotten = if first > 1 { &[1, 0, 0][..] } else { &[] };
         let known = [forgotten, &terms(known)].concat();
         let history = [&[known.len() as u64 / 3], &known[..], &[last, last, 0]].concat();
-        let envelope = snapshot_piece(last).with_history(&bytes(&history)).unwrap();
-        assert_eq!(cluster.node(1).knows_sender(&envelope), is_taken);
-        assert_eq!(replaces_unchecked(cluster.node(1), &envelope), is_unchecked);
+        let envelope = peers.envelope_with(snapshot_piece(last), &history);
+        assert_eq!(node.knows_sender(&envelope), is_taken);
+        assert_eq!(replaces_unchecked(&node, &envelope), is_unchecked);
     }
 }
 
@@ -289,9 +280,13 @@ fn an_accepted_loss_does_not_choose_between_two_running_histories() {
 }
 
 /// The leader of term `n` sends its blank entry `n`, which is committed. Its log has these nonces.
-fn blank_entry(nonces: &[u64]) -> Envelope {
+pub fn blank_entry(peers: Peers, nonces: &[u64]) -> Input {
     let n = nonces.len() as u64;
-    let mut entry = Entry::command(Index(n), Term(n), bytes(&[n - 1, nonces[nonces.len() - 1]]));
+    let mut entry = Entry::command(
+        Index(n),
+        Term(n),
+        wire_bytes(&[n - 1, nonces[nonces.len() - 1]]),
+    );
     entry.kind = EntryKind::Blank;
     let body = Body::Append {
         prev_index: Index(n - 1),
@@ -310,30 +305,18 @@ fn blank_entry(nonces: &[u64]) -> Envelope {
             .zip(nonces)
             .flat_map(|(term, nonce)| [term, term, *nonce]),
     );
-    Envelope::from(message)
-        .with_history(&bytes(&[&[n], &terms[..], &[n, n, 0]].concat()))
-        .unwrap()
+    Input::Message(peers.envelope_with(message, &[&[n], &terms[..], &[n, n, 0]].concat()))
 }
 
 #[test]
 fn an_append_that_has_waited_for_the_state_machine_is_compared_again() {
     for (third_nonce, last) in [(33, 4), (34, 3)] {
-        let mut cluster = Cluster::new(2, None);
-        cluster.close(2);
-        let builder = NodeBuilder::new(NodeConfig::default())
-            .lend_machine(1)
-            .repair_itself(RepairOptions::default());
-        let (mut node, _) = builder
-            .open(cluster.host(), &cluster.path(9), Stateless)
-            .run()
-            .unwrap();
-        node.handle_envelope(blank_entry(&[11])).unwrap();
-        cluster.nodes[0] = Some(node);
-        cluster.settle();
-        let node = cluster.nodes[0].as_mut().unwrap();
-        node.handle_envelope(blank_entry(&[11, 22])).unwrap();
-        node.handle_envelope(blank_entry(&[11, 22, 33])).unwrap();
-        node.handle_envelope(blank_entry(&[11, 22, third_nonce, 44]))
+        let (mut node, peers) = lone_follower(&Memory::default(), Some(1));
+        node.handle(blank_entry(peers, &[11])).unwrap();
+        run_tasks(&mut node);
+        node.handle(blank_entry(peers, &[11, 22])).unwrap();
+        node.handle(blank_entry(peers, &[11, 22, 33])).unwrap();
+        node.handle(blank_entry(peers, &[11, 22, third_nonce, 44]))
             .unwrap();
         assert_eq!(node.store().status().last_index, Index(2));
         let mut loan = node.lend_machine().unwrap().unwrap();

@@ -1,18 +1,19 @@
 //! A member that has founded its cluster alone needs no peer to lead, once its disk has gone back.
 
+use std::assert_matches;
 use std::fs;
 use std::sync::Arc;
 
+use afterimage_engine::Error;
 use afterimage_engine::fs::OsFs;
 use afterimage_engine::inspect::Inspector;
 use afterimage_engine::raft::Change;
-use afterimage_engine::repair::RepairOptions;
 
 use super::cluster::Cluster;
 
 /// Member 1 leads three, and has a backup from when it was alone.
 fn grown() -> Cluster {
-    let mut cluster = Cluster::new(1, Some(RepairOptions::default()));
+    let mut cluster = Cluster::new(1);
     cluster.back_up(1);
     for _ in 2..=3 {
         let id = cluster.add_learner();
@@ -49,16 +50,6 @@ fn peers_in_reach_repair_a_rolled_back_founder_before_it_leads() {
 }
 
 #[test]
-fn peers_that_send_no_history_stop_a_rolled_back_founder() {
-    let mut cluster = grown();
-    cluster.carries_history = false;
-    cluster.roll_back(1);
-    cluster.open(1).unwrap();
-    never_leads(&mut cluster, 10);
-    assert_eq!(cluster.errors.len(), 1);
-}
-
-#[test]
 fn a_founder_that_has_led_alone_rejoins_only_without_its_directory() {
     for (is_wiped, starts) in [(false, 1), (false, 3), (false, 20), (true, 1), (true, 20)] {
         let mut cluster = grown();
@@ -79,11 +70,11 @@ fn a_founder_that_has_led_alone_rejoins_only_without_its_directory() {
         // The first tick brings the handshake. From then on, it can answer no client.
         never_leads(&mut cluster, 5);
         assert_eq!(cluster.errors.len(), 1, "{is_wiped} {starts}");
-        assert!(cluster.open(1).unwrap_err().is_divergence());
+        assert_matches!(cluster.open(1), Err(Error::Forked { .. }));
         let inspector = Inspector::open_to_repair(Arc::new(OsFs), &cluster.path(1)).unwrap();
         assert!(inspector.member().unwrap().unwrap().is_diverged);
         let accepted = inspector.accept_loss(&*cluster.env);
-        assert!(accepted.unwrap_err().is_divergence());
+        assert_matches!(accepted, Err(Error::Forked { .. }));
         drop(inspector);
 
         fs::remove_dir_all(cluster.path(1)).unwrap();
@@ -96,13 +87,7 @@ fn a_founder_that_has_led_alone_rejoins_only_without_its_directory() {
 
 #[test]
 fn a_founder_that_has_led_alone_follows_no_leader_that_never_met_it() {
-    meets_a_stranger(true);
-    meets_a_stranger(false);
-}
-
-fn meets_a_stranger(carries_history: bool) {
     let mut cluster = grown();
-    cluster.carries_history = carries_history;
     cluster.close(1);
     cluster.ticks(40);
     let stranger = cluster.add_learner();

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use afterimage_engine::fs::OsFs;
 use afterimage_engine::inspect::{Inspector, Member};
-use afterimage_engine::repair::{RepairEvent, RepairOptions};
+use afterimage_engine::repair::RepairEvent;
 use afterimage_engine::{Index, NodeId};
 
 use super::cluster::Cluster;
 
 fn three() -> Cluster {
-    Cluster::new(3, Some(RepairOptions::default()))
+    Cluster::new(3)
 }
 
 /// Returns the end of the log, whose start each member has only in its snapshot.

@@ -14,18 +14,18 @@ use std::sync::Arc;
 
 use afterimage_engine::fs::OsFs;
 use afterimage_engine::inspect::Inspector;
-use afterimage_engine::node::Task;
+use afterimage_engine::node::Output;
 use afterimage_engine::repair::{Doubt, RepairEvent, RepairOptions};
 use afterimage_engine::store::{Options, Store};
 use afterimage_engine::{Error, Index, NodeId, Term, raft};
-use afterimage_testing::{files_in, segments};
+use afterimage_testing::{Memory, files_in};
 
-use self::cluster::{Cluster, copy_files};
+use self::cluster::{Cluster, copy_files, lone_follower, run_tasks};
 
 /// For `golden.rs`: a member with a snapshot and a command of zeros, which knows one peer's promises.
 pub fn write_member(dir: &Path) {
     let cut = Some((NodeId(3), NodeId(2)));
-    let mut cluster = Cluster::with_cut(3, Some(RepairOptions::default()), cut);
+    let mut cluster = Cluster::with(3, RepairOptions::default(), cut);
     cluster.save_snapshot(2);
     cluster.propose(&[0; 1200]);
     copy_files(&cluster.close(2), dir);
@@ -33,7 +33,7 @@ pub fn write_member(dir: &Path) {
 
 /// For `golden.rs`: a member whose snapshot covers more terms than its header holds.
 pub fn write_member_of_many_terms(dir: &Path) {
-    let mut cluster = Cluster::new(3, Some(RepairOptions::default()));
+    let mut cluster = Cluster::new(3);
     for term in 0..20 {
         cluster.transfer(2 + term % 2);
     }
@@ -73,7 +73,7 @@ fn count_named(dir: &Path, prefix: &str) -> usize {
 
 #[test]
 fn the_golden_member_repairs_itself() {
-    let mut cluster = Cluster::new(3, Some(RepairOptions::default()));
+    let mut cluster = Cluster::new(3);
     let dir = cluster.close(2);
     fs::remove_dir_all(&dir).unwrap();
     copy_files(
@@ -94,7 +94,7 @@ fn the_golden_member_repairs_itself() {
 fn damaged_files_are_kept_within_the_limit_and_never_dropped_silently() {
     let mut options = RepairOptions::default();
     options.aside_bytes_max = 3000;
-    let mut cluster = Cluster::new(3, Some(options));
+    let mut cluster = Cluster::with(3, options, None);
     for round in 0..3 {
         let dir = cluster.damage(2);
         cluster.open(2).unwrap();
@@ -121,7 +121,7 @@ fn damaged_files_are_kept_within_the_limit_and_never_dropped_silently() {
 fn the_scrub_keeps_to_its_rate() {
     let mut options = RepairOptions::default();
     options.scrub_bytes_per_tick = 100;
-    let mut cluster = Cluster::new(1, Some(options));
+    let mut cluster = Cluster::with(1, options, None);
     for _ in 0..20 {
         cluster.propose(&[1; 1500]);
     }
@@ -138,7 +138,7 @@ fn the_scrub_keeps_to_its_rate() {
 
 #[test]
 fn without_peers_damage_is_refused_and_nothing_is_moved() {
-    let mut cluster = Cluster::new(1, Some(RepairOptions::default()));
+    let mut cluster = Cluster::new(1);
     let dir = cluster.damage(1);
     let before = files_in(&dir);
     assert!(matches!(cluster.open(1), Err(Error::Corrupt { .. })));
@@ -156,7 +156,7 @@ fn without_peers_damage_is_refused_and_nothing_is_moved() {
 
 #[test]
 fn a_repair_by_hand_leaves_the_member_in_doubt() {
-    let mut cluster = Cluster::new(3, Some(RepairOptions::default()));
+    let mut cluster = Cluster::new(3);
     let dir = cluster.damage(2);
     let mut inspector = Inspector::open_to_repair(Arc::new(OsFs), &dir).unwrap();
     inspector
@@ -173,41 +173,16 @@ fn a_repair_by_hand_leaves_the_member_in_doubt() {
     assert_eq!(cluster.node(2).doubt(), None);
 }
 
-#[test]
-fn an_upgraded_member_writes_version_3_only_once_all_have_it() {
-    let newest_version = |dir: &Path| {
-        segments(dir)
-            .iter()
-            .map(|it| fs::read(it).unwrap()[8])
-            .max()
-    };
-    let mut cluster = Cluster::new(3, None);
-    cluster.options = Some(RepairOptions::default());
-    for id in 1..=3 {
-        cluster.open(id).unwrap();
-        cluster.ticks(50);
-        for _ in 0..3 {
-            cluster.propose(&[0; 1500]);
-        }
-        assert_eq!(
-            newest_version(&cluster.path(1)),
-            Some(if id < 3 { 1 } else { 3 })
-        );
-        assert!((1..=3).all(|id| cluster.node(id).doubt().is_none()));
-    }
-    fs::remove_dir_all(cluster.close(1)).unwrap();
-    cluster.open(1).unwrap();
-    cluster.settle();
-    assert_eq!(cluster.node(1).doubt(), Some(Doubt::Votes));
-}
-
 /// No peer would notice a rollback that takes a vote and leaves its term.
 #[test]
 fn a_member_gives_no_new_vote_in_the_term_in_which_it_starts() {
-    let mut cluster = Cluster::new(3, Some(RepairOptions::default()));
-    let mut is_granted_after_a_restart = |term, last_index| {
-        cluster.open(1).unwrap();
-        let node = cluster.nodes[0].as_mut().unwrap();
+    let disk = Memory::default();
+    let (mut node, peers) = lone_follower(&disk, None);
+    node.handle(forks::blank_entry(peers, &[11])).unwrap();
+    run_tasks(&mut node);
+    drop(node);
+    let is_granted_after_a_restart = |term, last_index| {
+        let (mut node, peers) = lone_follower(&disk, None);
         let request = raft::Message {
             from: NodeId(2),
             to: NodeId(1),
@@ -218,11 +193,12 @@ fn a_member_gives_no_new_vote_in_the_term_in_which_it_starts() {
                 handover: false,
             },
         };
-        node.handle_envelope(request.into()).unwrap();
-        while let Some(task) = Task::ALL.into_iter().find(|task| node.has_work(*task)) {
-            node.step(task).unwrap();
-        }
-        let answer = node.drain_envelopes().find_map(|it| it.message().cloned());
+        node.handle(peers.input(request)).unwrap();
+        run_tasks(&mut node);
+        let answer = node.outputs().find_map(|output| match output {
+            Output::Send(envelope) => envelope.into_message(),
+            Output::Reply { .. } => None,
+        });
         answer.unwrap().body == raft::Body::VoteReply { granted: true }
     };
     // A candidate with an empty log gets no vote, but takes the member into term 9.
@@ -234,7 +210,7 @@ fn a_member_gives_no_new_vote_in_the_term_in_which_it_starts() {
 
 #[test]
 fn a_destroyed_file_member_is_kept() {
-    let mut cluster = Cluster::new(3, Some(RepairOptions::default()));
+    let mut cluster = Cluster::new(3);
     let dir = cluster.close(2);
     fs::write(dir.join("member"), "noise").unwrap();
     cluster.open(2).unwrap();

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use afterimage_engine::host::CountingEnv;
 use afterimage_engine::node::{
-    Input, Node, NodeConfig, Output, Reply, Request, RequestKind, StateMachine, Task,
+    Input, Node, NodeBuilder, Output, Reply, Request, RequestKind, StateMachine, Task,
 };
 use afterimage_engine::store::{Options, SnapshotSource};
-use afterimage_engine::{Error, Host, Index, Result};
+use afterimage_engine::{Error, Host, Index, Result, raft};
 use afterimage_madsim::{DiskConfig, Test, blocking, disk, stop_faults};
 use madsim::runtime::Handle;
 use madsim::time::sleep;
@@ -42,29 +42,23 @@ impl StateMachine for Counter {
     }
 }
 
-async fn open() -> Result<Node<Counter>> {
+async fn open(may_found: bool) -> Result<Node<Counter>> {
     let env = Arc::new(CountingEnv::after(madsim::rand::random::<u32>().into()));
     let fs = disk().await;
-    let config = NodeConfig {
-        store: Options {
+    let builder = NodeBuilder::new(raft::Config::default())
+        .store(Options {
             segment_bytes: 4096,
             ..Options::default()
-        },
-        snapshot_every: 10,
-        ..NodeConfig::default()
-    };
-    let open = Node::open(
-        Host { fs, env },
-        Path::new("raft"),
-        config,
-        Counter::default(),
-    );
+        })
+        .snapshot_every(10)
+        .may_found(may_found);
+    let open = builder.open(Host { fs, env }, Path::new("raft"), Counter::default());
     Ok(blocking(|| open.run()).await?.0)
 }
 
 /// Proposes one command after the other. Each must take effect once, whatever fails.
 async fn serve(acknowledged: Arc<AtomicU64>) -> Result<()> {
-    let mut node = open().await?;
+    let mut node = open(acknowledged.load(SeqCst) == 0).await?;
     let mut is_waiting = false;
     loop {
         node.handle(Input::Tick)?;

@@ -8,8 +8,7 @@ use std::path::{Path, PathBuf};
 use afterimage_cluster::__private::ProgramRunner;
 use afterimage_disk::numbers::plural;
 use afterimage_sim::__private::{
-    IdleStep, Outcome, Plan, Runner, StoredPlan, idle_steps, note_failure, on_nodes_of,
-    require_effects,
+    IdleStep, Outcome, Plan, Runner, StoredPlan, idle_steps, note_failure, require_effects,
 };
 use afterimage_sim::mutants::{self, MutantInfo};
 use afterimage_sim::run::{Detail, RunOptions};
@@ -205,15 +204,7 @@ pub(super) fn verdict_of(
         report
     };
     let plan = &file.file.plan;
-    let ran = run(plan);
-    // A plan of version 1 or 2 was shrunk on the nodes of its seeded bug. Its own nodes have
-    // more rules and another timing, so its faults may miss them.
-    let bug = (file.file.expect.iter()).find_map(|it| mutants::find(it.mutant.as_deref()?));
-    let is_vacuous = ran.verdict == Verdict::Vacuous && ran.violation.is_none();
-    let mut report = match (mutant, expected, bug) {
-        (None, Verdict::Pass, Some(bug)) if is_vacuous => run(&on_nodes_of(plan, bug)),
-        _ => ran,
-    };
+    let mut report = run(plan);
     let gaps = Gaps::rule_on_replay(&mut report, file.is_hand_written);
     let missed = missed_points(&file.file.reaches, &report);
     let must_be_outside = file.file.reaches.iter().any(|it| it == "unnoticed-loss");

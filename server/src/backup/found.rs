@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
-use afterimage_engine::__private::LaterRule;
 use afterimage_engine::fs::{Fs, Lock};
 use afterimage_engine::node::session::{self, Decoder, Limits};
 use afterimage_engine::raft::LogView;
+use afterimage_engine::rule::Rule;
 use afterimage_engine::store::{Batch, Options, Store, Writer};
 use afterimage_engine::{Entry, EntryKind, Env, Event, HardState, Host, SnapshotMeta, Step};
 use tracing::warn;
@@ -57,7 +57,7 @@ impl TermBump {
     fn after(self, old: Term) -> Result<Term, Error> {
         let TermBump { now_ms, margin } = self;
         match old.0.saturating_add(1).max(now_ms).saturating_add(margin) {
-            _ if !LaterRule::RestoresRaiseTheTerm.is_kept() => Ok(old),
+            _ if !Rule::RestoresRaiseTheTerm.is_kept() => Ok(old),
             term @ ..=TERM_MAX => Ok(Term(term)),
             _ => Err(Error::Refused(format!(
                 "with a margin of {margin}, the term would be above {TERM_MAX}"
@@ -94,7 +94,7 @@ impl Founding {
             }
             _ => {}
         }
-        let is_atomic = LaterRule::RestoresAreAtomic.is_kept();
+        let is_atomic = Rule::RestoresAreAtomic.is_kept();
         let (parent, partial) = beside(dir, if is_atomic { ".afterimage-partial" } else { "" })?;
         fs.list(&parent).map_err(failed("open", &parent))?;
         let _claim = claim(&**fs, &partial).map_err(failed("set up", &partial))?;
@@ -125,7 +125,7 @@ impl Founding {
         let (store, _) = Store::open(host, partial, options).run()?;
         let cluster_id = target
             .old_id
-            .filter(|_| !LaterRule::RestoredClustersAreNew.is_kept())
+            .filter(|_| !Rule::RestoredClustersAreNew.is_kept())
             .unwrap_or_else(draw_restored_id);
         let origin = Origin {
             founders: vec![id.0],

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use afterimage_engine::__private::LaterRule;
 use afterimage_engine::fs::{Advice, File, FileExt, Fs, SyncMode};
+use afterimage_engine::rule::Rule;
 use afterimage_engine::store::SnapshotReader;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{mpsc, oneshot};
@@ -55,8 +55,7 @@ impl Outgoing {
                 }
             });
         }
-        let compares =
-            shared.config.compare_every.is_some() && LaterRule::BackupsAreCompared.is_kept();
+        let compares = shared.config.compare_every.is_some() && Rule::BackupsAreCompared.is_kept();
         match shared.call(save, None).await?.0 {
             Answer::Index(index) if compares => {
                 let epoch = shared.comparisons.epoch();
@@ -166,7 +165,7 @@ impl Incoming {
             let covering = ended.await.unwrap_or(Err(Error::Stopped))?;
             rt::blocking(move || {
                 let (fs, path, partial) = &*for_publish;
-                if LaterRule::BackupsAreSynced.is_kept() {
+                if Rule::BackupsAreSynced.is_kept() {
                     file.sync(SyncMode::All).map_err(failed("sync", path))?;
                 }
                 let backup = Reader::open(&**fs, partial)?.verify()?;

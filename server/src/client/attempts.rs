@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use afterimage_engine::__private::LaterRule;
+use afterimage_engine::rule::Rule;
 
 use super::dials::{Dialed, Dials};
 use super::{Client, Unsettled};
@@ -188,7 +188,7 @@ impl Client {
         self.dial(attempts, self.target);
         loop {
             let mut wait = self.time_left(attempts.began)?;
-            if LaterRule::ClientsDialPastASilentServer.is_kept() {
+            if Rule::ClientsDialPastASilentServer.is_kept() {
                 wait = wait
                     .min(attempts.hedge)
                     .min(self.config.attempt_timeout / 4);

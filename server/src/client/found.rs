@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use afterimage_engine::__private::LaterRule;
 use afterimage_engine::fs::{FileExt, Fs, FsExt, SyncMode};
+use afterimage_engine::rule::Rule;
 use futures_util::future::join_all;
 
 use super::{Client, ClusterPin};
@@ -46,7 +46,7 @@ impl Client {
             cluster: self.config.cluster.clone(),
         };
         let earlier = receipt.read().await?;
-        let earlier = earlier.filter(|_| LaterRule::ClientsPinTheCluster.is_kept());
+        let earlier = earlier.filter(|_| Rule::FoundingsHeedTheirReceipt.is_kept());
         let servers = ask_all(&self.config).await?;
         if let Some(cluster_id) = earlier.as_ref().map(Tickets::cluster_id)
             && (servers.values()).any(|server| server.status.cluster_id == Some(cluster_id))
@@ -230,7 +230,7 @@ impl Receipt {
                 let bytes = fs.read(&self.path)?;
                 let is_same =
                     self.parse(&String::from_utf8_lossy(&bytes)).as_ref() == Some(tickets);
-                if !is_same && LaterRule::ClientsPinTheCluster.is_kept() {
+                if !is_same && Rule::FoundingsHeedTheirReceipt.is_kept() {
                     return Err(error);
                 }
                 (fs.open(&self.path)?, bytes)

@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use afterimage_engine::__private::LaterRule;
+use afterimage_engine::rule::Rule;
 
 use crate::net::{Line, NamedCluster};
 use crate::wire::WireError;
@@ -34,7 +34,7 @@ impl ClusterPin {
     /// with the last member of a lost cluster. Fails if a concurrent call has chosen another.
     pub fn set(&self, line: &Line) -> Result<(), WireError> {
         if let NamedCluster::Id(id) = line.cluster()
-            && LaterRule::ClientsPinTheCluster.is_kept()
+            && Rule::ClientsPinTheCluster.is_kept()
         {
             self.0.get_or_init(|| id);
         }

@@ -17,7 +17,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
-use afterimage_engine::__private::LaterRule;
+use afterimage_engine::rule::Rule;
 use tokio::sync::Notify;
 use tracing::{error, info};
 
@@ -227,7 +227,7 @@ impl Comparisons {
         let ledger = lock(&self.ledger);
         let is_copied = ledger.sent_upto.max(ledger.reputation.copied_upto) > ledger.agreed_upto;
         (ledger.reputation.trust.is_disputed() || (is_copied && self.state_version.is_some()))
-            && LaterRule::DisputesStopSnapshots.is_kept()
+            && Rule::DisputesStopSnapshots.is_kept()
     }
 
     /// Whether a piece of the snapshot up to `last` may leave. If so, it counts as sent.

@@ -1,7 +1,7 @@
 //! What follows from a member's verdicts, and which snapshots may enter and leave it. There is no I/O
 //! here: `model.rs` checks these rules, and `workers/marks.rs` stores what must outlast a restart.
 
-use afterimage_engine::__private::LaterRule;
+use afterimage_engine::rule::Rule;
 
 use super::Verdict;
 use crate::Index;
@@ -53,7 +53,7 @@ impl Reputation {
     }
 
     pub fn has_vote(self) -> bool {
-        self.is_confirmed || !LaterRule::CopiesHaveNoVote.is_kept()
+        self.is_confirmed || !Rule::CopiesHaveNoVote.is_kept()
     }
 
     pub fn take(&mut self, verdict: Verdict, index: Index) {
@@ -83,7 +83,7 @@ impl Reputation {
     /// Whether a peer's snapshot up to `last` may replace the state. If so, the member loses its vote.
     pub fn admit_snapshot(&mut self, last: Index) -> bool {
         let is_admitted = matches!(self.trust, Trust::Whole | Trust::Rebuilt)
-            || !LaterRule::DisputesStopSnapshots.is_kept();
+            || !Rule::DisputesStopSnapshots.is_kept();
         if is_admitted {
             (self.is_confirmed, self.copied_upto) = (false, self.copied_upto.max(last));
         }
@@ -94,7 +94,7 @@ impl Reputation {
     pub fn may_send_snapshot(self, has_discarded: bool) -> bool {
         self.trust == Trust::Whole
             || (self.trust.is_disputed() && has_discarded)
-            || !LaterRule::DisputesStopSnapshots.is_kept()
+            || !Rule::DisputesStopSnapshots.is_kept()
     }
 }
 

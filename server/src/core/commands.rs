@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use afterimage_engine::__private::LaterRule;
 use afterimage_engine::node::{Request, RequestKind};
+use afterimage_engine::rule::Rule;
 
 use super::queue::{Ending, OVERLOADED, Queue, Ticket};
 use crate::call::{Answer, Session};
@@ -81,7 +81,7 @@ impl Commands {
         }
         let (before, now) = (self.held.under_way(), rt::now());
         let window = match room {
-            Some(room) if LaterRule::ProposalsFollowTheMachine.is_kept() => {
+            Some(room) if Rule::ProposalsFollowTheMachine.is_kept() => {
                 (self.held.window().min(PROPOSED_MAX)).min(before.saturating_add(room))
             }
             _ => usize::MAX,

@@ -4,8 +4,9 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use afterimage_engine::__private::{LaterRule, rank_successors};
+use afterimage_engine::__private::rank_successors;
 use afterimage_engine::Result;
+use afterimage_engine::rule::Rule;
 use tracing::{info, warn};
 
 use super::Core;
@@ -26,7 +27,7 @@ impl Core {
         let is_applying = matches!(
             self.shared.activities.machine.lasting(0),
             Some(Doing::Apply(_) | Doing::Loading | Doing::Call("commit"))
-        ) || !LaterRule::LagsCountOnlyApplies.is_kept();
+        ) || !Rule::LagsCountOnlyApplies.is_kept();
         let (applied, held_ticks) = (self.node.applied_index(), self.commands.waited_ticks());
         self.pace.tick(committed, applied, is_applying, held_ticks);
         self.shared
@@ -43,9 +44,8 @@ impl Core {
     /// Up to where this peer is ready to serve, if that is over an election timeout behind this server.
     pub(super) fn lags_at(&self, id: NodeId) -> Option<Index> {
         let ready = lock(&self.shared.peers_ready).get(&id).copied();
-        ready.filter(|it| {
-            *it < self.pace.applied_earlier() && LaterRule::SuccessorsHaveApplied.is_kept()
-        })
+        ready
+            .filter(|it| *it < self.pace.applied_earlier() && Rule::SuccessorsHaveApplied.is_kept())
     }
 
     fn is_apply_slow(&self) -> bool {
@@ -92,8 +92,8 @@ impl Core {
             if let Some(why) = self.why_no_reads() {
                 lock(&self.queries).dismiss(&Answer::Unknown(why));
             }
-        } else if LaterRule::StuckServersHandOver.is_kept() {
-            let lags = self.is_apply_slow() && LaterRule::LaggingLeadersHandOver.is_kept();
+        } else if Rule::StuckServersHandOver.is_kept() {
+            let lags = self.is_apply_slow() && Rule::LaggingLeadersHandOver.is_kept();
             if stuck == Some(Doing::Sending) && self.node.membership().voters.len() > 1 {
                 // A handover would have to read what the successor lacks.
                 self.node.step_down()?;
@@ -123,7 +123,7 @@ impl Core {
 
     pub(super) fn distrust(&self) -> Option<String> {
         let comparisons = &self.shared.comparisons;
-        (comparisons.is_distrusted() && LaterRule::OutvotedServersDoNotServe.is_kept())
+        (comparisons.is_distrusted() && Rule::OutvotedServersDoNotServe.is_kept())
             .then(|| comparisons.alarm())?
     }
 }

@@ -14,8 +14,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use afterimage_engine::__private::{LaterRule, forgive_backlog, is_restoring};
+use afterimage_engine::__private::{forgive_backlog, is_restoring};
 use afterimage_engine::Result;
+use afterimage_engine::rule::Rule;
 
 use super::Core;
 use super::admin::Pending;
@@ -79,7 +80,7 @@ impl Horizon {
     /// How many commands may follow this entry now.
     pub fn room_after(&self, last_index: Index) -> usize {
         match self.index {
-            Some(horizon) if LaterRule::ProposalsFollowAMajority.is_kept() => {
+            Some(horizon) if Rule::ProposalsFollowAMajority.is_kept() => {
                 let room = horizon.0.saturating_sub(last_index.0);
                 usize::try_from(room.max(self.credit as u64)).unwrap_or(usize::MAX)
             }
@@ -172,7 +173,7 @@ impl Core {
         needed.retain(|_, until| self.ticks < *until);
         let headways = &self.shared.headways;
         headways.set_needed(needed.keys().copied().collect());
-        if headways.take_is_needed() && LaterRule::NeededFollowersTakeTheLog.is_kept() {
+        if headways.take_is_needed() && Rule::NeededFollowersTakeTheLog.is_kept() {
             forgive_backlog(&mut self.node)?;
         }
         Ok(())

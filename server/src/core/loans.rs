@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use afterimage_engine::__private::{LaterRule, can_query, is_restoring, lend_for_queries};
+use afterimage_engine::__private::{can_query, is_restoring, lend_for_queries};
 use afterimage_engine::Result;
 use afterimage_engine::node::Loan;
+use afterimage_engine::rule::Rule;
 
 use super::{Core, Turn};
 use crate::lock;
@@ -57,7 +58,7 @@ impl Core {
 
     /// For the seeded bug with which the node lends nothing.
     pub(super) fn query_unless_lent(&mut self) {
-        if LaterRule::MachinesRunOutsideTheNode.is_kept() {
+        if Rule::MachinesRunOutsideTheNode.is_kept() {
             return;
         }
         let mut queries = lock(&self.queries);

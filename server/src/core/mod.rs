@@ -67,8 +67,8 @@ pub struct Core {
     turns: Turns,
     /// Requests that the node gets together, so that they share a sync and a message.
     batch: Vec<Request>,
-    /// Only its capacity outlasts a flush.
-    outputs: Vec<Output>,
+    /// Those that the node has given, until the end of the flush.
+    replies: Vec<(Session, Reply)>,
     /// Changes of the members or the leader that have begun.
     pending: Vec<(Pending, Caller)>,
     /// The term in which this server led at the last `flush`.
@@ -101,7 +101,7 @@ impl Core {
             shared,
             links,
             batch: Vec::new(),
-            outputs: Vec::new(),
+            replies: Vec::new(),
             pending: Vec::new(),
             leading: None,
             upgrade: Upgrade::default(),
@@ -207,7 +207,7 @@ impl Core {
         if self.must_reopen() {
             return Ok(());
         }
-        let Err(why) = self.node.check_envelope(&envelope)? else {
+        let Err(why) = self.node.check_message(&envelope)? else {
             // The engine installs no snapshot of entries that it has committed.
             let snapshot = snapshot_in(&envelope).filter(|last| *last > self.node.commit_index());
             if snapshot.is_some_and(|last| {
@@ -226,7 +226,7 @@ impl Core {
                     envelope.sender()
                 );
             }
-            return self.node.handle_envelope(envelope);
+            return self.node.handle(Input::Message(envelope));
         };
         self.shared.counters.messages_refused.add(1);
         let (from, name) = (envelope.sender(), envelope.name());
@@ -334,19 +334,11 @@ impl Core {
     fn pass_on_outputs(&mut self) {
         self.send_envelopes();
         self.announce();
-        let mut outputs = std::mem::take(&mut self.outputs);
-        outputs.extend(self.node.drain_outputs());
-        for output in outputs.drain(..) {
-            match output {
-                Output::Send(_) => unreachable!("a node that repairs itself sends envelopes"),
-                Output::Reply {
-                    client,
-                    sequence,
-                    reply,
-                } => self.reply(Session { client, sequence }, reply),
-            }
+        let mut replies = std::mem::take(&mut self.replies);
+        for (session, reply) in replies.drain(..) {
+            self.reply(session, reply);
         }
-        self.outputs = outputs;
+        self.replies = replies;
     }
 
     fn send_query_answers(&mut self) {
@@ -367,13 +359,23 @@ impl Core {
         self.confirmations.dismiss(answer);
     }
 
+    /// Sends the node's messages, and keeps its replies for `pass_on_outputs`.
     fn send_envelopes(&mut self) {
         let comparisons = &self.shared.comparisons;
-        let may_leave = |it: &Envelope| {
-            snapshot_in(it).is_none_or(|last| comparisons.release_snapshot(it.receiver(), last))
-        };
-        self.links
-            .send(&self.shared, self.node.drain_envelopes().filter(may_leave));
+        let envelopes = self.node.outputs().filter_map(|output| match output {
+            Output::Send(envelope) => snapshot_in(&envelope)
+                .is_none_or(|last| comparisons.release_snapshot(envelope.receiver(), last))
+                .then_some(envelope),
+            Output::Reply {
+                client,
+                sequence,
+                reply,
+            } => {
+                self.replies.push((Session { client, sequence }, reply));
+                None
+            }
+        });
+        self.links.send(&self.shared, envelopes);
     }
 
     /// Whether a peer, or else the state machine, has what the disk may have lost.

@@ -12,7 +12,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use afterimage_engine::__private::LaterRule;
+use afterimage_engine::rule::Rule;
 
 use super::meter::Meter;
 use crate::Config;
@@ -220,7 +220,7 @@ impl<T> Queue<T> {
     fn admit(&mut self, waited: Duration, time_left: Duration, ahead: usize, now: Instant) -> bool {
         // A caller that leaves from here costs nothing, and so is no sign of overload.
         if time_left.is_zero() {
-            return !LaterRule::AbandonedCallsAreDropped.is_kept();
+            return !Rule::AbandonedCallsAreDropped.is_kept();
         }
         if waited >= time_left.min(self.wait_max) {
             self.note_overload(Duration::MAX);
@@ -230,7 +230,7 @@ impl<T> Queue<T> {
         };
         // Callers that leave at once must not take the throughput from the others.
         let mut allowed = (overload.patience.max(2 * self.meter.target())).saturating_sub(waited);
-        if LaterRule::LateCallsAreRefused.is_kept() {
+        if Rule::LateCallsAreRefused.is_kept() {
             allowed = allowed.min(time_left);
         }
         // The time of earlier calls is only a guess, and no reason to stay idle.
@@ -245,7 +245,7 @@ impl<T> Queue<T> {
 
     /// `too_long` is a time from arrival to answer for which callers do not wait.
     fn note_overload(&mut self, too_long: Duration) {
-        if !LaterRule::OverloadIsRefused.is_kept() {
+        if !Rule::OverloadIsRefused.is_kept() {
             return;
         }
         let overload = self.overload.get_or_insert(Overload {
@@ -253,7 +253,7 @@ impl<T> Queue<T> {
             patience: 2 * self.wait_max,
         });
         overload.ticks_left = CALM_TICKS;
-        if LaterRule::OverloadedQueuesAreShort.is_kept() {
+        if Rule::OverloadedQueuesAreShort.is_kept() {
             overload.patience = overload.patience.min(too_long);
         }
     }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use afterimage_engine::__private::LaterRule;
+use afterimage_engine::rule::Rule;
 
 /// What the state machine does for one loan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,7 +25,7 @@ impl Turns {
     pub fn choose(&mut self, has_work: impl Fn(Turn) -> bool) -> Option<Turn> {
         let all = [Turn::Log, Turn::Reads, Turn::StaleReads];
         let mut due = all.into_iter().filter(|turn| has_work(*turn));
-        if !LaterRule::CallsShareTheMachine.is_kept() {
+        if !Rule::CallsShareTheMachine.is_kept() {
             return due.next_back();
         }
         let turn = due.min_by_key(|turn| self.used[*turn as usize])?;

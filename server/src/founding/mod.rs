@@ -49,7 +49,7 @@ mod model;
 
 use std::collections::BTreeMap;
 
-use afterimage_engine::__private::LaterRule;
+use afterimage_engine::rule::Rule;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -76,7 +76,7 @@ impl Tickets {
         let (Some(listed), Some(own)) = (self.0.get(&id.0), ticket) else {
             return false;
         };
-        *listed == own || !LaterRule::WipedMembersLearnTheFounders.is_kept()
+        *listed == own || !Rule::FoundingsNameTheirDirectories.is_kept()
     }
 }
 

@@ -16,7 +16,7 @@ use std::io::{self, Cursor};
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use afterimage_engine::__private::LaterRule;
+use afterimage_engine::rule::Rule;
 
 pub use self::command::{Command, Outcome};
 pub use self::head::Head;
@@ -99,7 +99,7 @@ impl Machine {
     /// A query changes nothing, so the state outlasts its panic.
     pub fn ask(&self, request: &[u8]) -> Result<Vec<u8>, String> {
         self.begin(Doing::Query);
-        if !LaterRule::QueriesFailAlone.is_kept() {
+        if !Rule::QueriesFailAlone.is_kept() {
             return Ok(self.user.query(request));
         }
         let answer = rt::catch_panic(|| self.user.query(request));
@@ -143,8 +143,7 @@ impl StateMachine for Machine {
             (Some(Command::User(body)), _) => return self.user.apply(index, body),
             (Some(Command::InSession(session, body)), Some(sessions)) => {
                 let outcome = sessions.admit(index, session);
-                if outcome == Outcome::Applied || !LaterRule::ForgottenSessionsAreRefused.is_kept()
-                {
+                if outcome == Outcome::Applied || !Rule::ForgottenSessionsAreRefused.is_kept() {
                     return Outcome::Applied.after(self.user.apply(index, body));
                 }
                 return outcome.after(Vec::new());

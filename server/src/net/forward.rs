@@ -1,7 +1,7 @@
 //! The calls for which a server asks another: those of a client behind a load balancer, and the
 //! linearizable reads of a follower. A call is forwarded at most once, so it never goes in circles.
 
-use afterimage_engine::__private::LaterRule;
+use afterimage_engine::rule::Rule;
 
 use super::handshake::{Access, Purpose};
 use super::{Dial, Line, Shared, Working, unless_silent};
@@ -63,7 +63,7 @@ pub async fn route(
 }
 
 async fn report_slow_queries(shared: &Shared, working: Option<&Working>) -> ! {
-    let Some(working) = working.filter(|_| LaterRule::SlowQueriesRunOnce.is_kept()) else {
+    let Some(working) = working.filter(|_| Rule::SlowQueriesRunOnce.is_kept()) else {
         std::future::pending::<!>().await
     };
     loop {
@@ -100,7 +100,7 @@ pub async fn status_of(shared: &Shared, id: NodeId) -> Option<Status> {
 /// Waits until this follower has applied every command that was answered before. Returns an index
 /// that covers them, or why it can't.
 pub async fn catch_up(shared: &Shared) -> Result<u64, String> {
-    if !LaterRule::FollowersCatchUpToRead.is_kept() {
+    if !Rule::FollowersCatchUpToRead.is_kept() {
         return Ok(1);
     }
     let index = match ask_leader(shared, &Call::ReadIndex).await {
@@ -190,7 +190,7 @@ async fn ask(
 }
 
 fn lost(why: String) -> Answer {
-    if LaterRule::LostForwardsAreUnknown.is_kept() {
+    if Rule::LostForwardsAreUnknown.is_kept() {
         Answer::Unknown(why)
     } else {
         Answer::Elsewhere(why)

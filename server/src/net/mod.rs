@@ -26,7 +26,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use afterimage_engine::__private::LaterRule;
+use afterimage_engine::rule::Rule;
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
@@ -203,7 +203,7 @@ impl Shared {
         if std::mem::replace(&mut *lock(&self.raft_leadership), now) != now {
             self.leadership_changed.notify_waiters();
         }
-        if now.is_leader && !can_work && LaterRule::StuckServersClaimNoLeadership.is_kept() {
+        if now.is_leader && !can_work && Rule::StuckServersClaimNoLeadership.is_kept() {
             (now.leader, now.is_leader) = (None, false);
         }
         if let Some(announcer) = &*lock(&self.announcer) {

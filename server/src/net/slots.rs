@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use afterimage_engine::__private::LaterRule;
+use afterimage_engine::rule::Rule;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, oneshot};
 
 use super::descriptors::Descriptors;
@@ -106,7 +106,7 @@ impl Slots {
             return Ok(Slot::Forwarder(self.forwarders.enter(PEERS_MAX)));
         }
         let Party::Peer(peer) = party else {
-            let may_be_guest = party != Party::Client && LaterRule::OperatorsNeedNoSlot.is_kept();
+            let may_be_guest = party != Party::Client && Rule::OperatorsNeedNoSlot.is_kept();
             let guest = may_be_guest.then_some(Slot::Guest { is_reserved });
             if is_reserved {
                 return guest

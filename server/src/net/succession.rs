@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use afterimage_engine::__private::LaterRule;
+use afterimage_engine::rule::Rule;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tracing::{debug, warn};
@@ -52,7 +52,7 @@ async fn is_futile(shared: &Shared, successor: NodeId) -> bool {
     while began.elapsed() < trial && !shared.is_leader() {
         let status = forward::status_of(shared, successor).await;
         if status.is_some_and(|status| status.apply_lag.is_some() || status.stuck.is_some()) {
-            return LaterRule::FutileHandoversBackOff.is_kept();
+            return Rule::FutileHandoversBackOff.is_kept();
         }
         rt::sleep(config.poll_period()).await;
     }

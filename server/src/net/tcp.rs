@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use afterimage_engine::__private::LaterRule;
+use afterimage_engine::rule::Rule;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
@@ -31,7 +31,7 @@ impl Target {
             return Ok(vec![numeric]);
         }
         let mut found = names::resolve(&self.address).await?;
-        if LaterRule::AddressesAreTriedInTurn.is_kept() {
+        if Rule::AddressesAreTriedInTurn.is_kept() {
             let first = self.failures.checked_rem(found.len());
             found.rotate_left(first.unwrap_or(0));
         }

@@ -50,9 +50,10 @@ pub fn decode_envelope(
 ) -> Result<(Envelope, Fields), WireError> {
     let (message, fields) = decode_frame::<Option<PeerMessage>>(frame)?;
     let message = message.map(|message| message.between(from, to));
-    let envelope = Envelope::from_parts(from, to, message, fields.bytes(Field::Attachment))
-        .and_then(|envelope| envelope.with_history(fields.bytes(Field::History)));
-    let garbage = || WireError::Garbage("its attachment is invalid".to_owned());
+    let attachment = fields.bytes(Field::Attachment);
+    let envelope =
+        Envelope::from_parts(from, to, message, attachment, fields.bytes(Field::History));
+    let garbage = || WireError::Garbage("its attachment or its history is invalid".to_owned());
     Ok((envelope.ok_or_else(garbage)?, fields))
 }
 

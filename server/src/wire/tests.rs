@@ -258,12 +258,22 @@ fn numbers(numbers: &[u64]) -> Vec<u8> {
     numbers.iter().flat_map(|it| it.to_le_bytes()).collect()
 }
 
+/// No terms, no last entry, no commit, and nothing set aside.
+const NO_HISTORY: [u64; 4] = [0; 4];
+
 #[test]
 fn envelopes() {
     // The two incarnations; the promised term, index and commit; the recall; no need of clearance.
     let stamp = [7, 8, 3, 9, 5, 0, 0];
-    let timeout_now = [&[1, 3, 11, 8, 56][..], &numbers(&stamp)].concat();
-    let fetch = [&[0, 8, 80][..], &numbers(&stamp), &numbers(&[3, 2, 6])].concat();
+    let history = [&[30, 32][..], &numbers(&NO_HISTORY)].concat();
+    let timeout_now = [&[1, 3, 11, 8, 56][..], &numbers(&stamp), &history].concat();
+    let fetch = [
+        &[0, 8, 80][..],
+        &numbers(&stamp),
+        &numbers(&[3, 2, 6]),
+        &history,
+    ]
+    .concat();
     for (golden, text) in [
         (timeout_now, "timeout-now"),
         (fetch, "fetch entry 6 of term 2"),
@@ -272,9 +282,10 @@ fn envelopes() {
         let (envelope, _) = decode(&golden).unwrap();
         assert_eq!(
             (&*envelope.to_string(), envelope.incarnations()),
-            (text, Some((7, 8)))
+            (text, (7, 8))
         );
         assert!(decode(&golden[..golden.len() - 1]).is_err());
+        assert!(decode(&golden[..golden.len() - history.len()]).is_err());
         let mut framed = Framed::new(());
         framed.push_envelope(envelope, Fields::default());
         assert_eq!(framed.output[4..], golden);
@@ -295,7 +306,9 @@ fn notes() {
     ];
     for (note, name) in notes {
         let golden = numbers(&[&stamp, note].concat());
-        let envelope = Envelope::from_parts(NodeId(1), NodeId(2), None, &golden).expect(name);
+        let envelope =
+            Envelope::from_parts(NodeId(1), NodeId(2), None, &golden, &numbers(&NO_HISTORY))
+                .expect(name);
         assert_eq!((envelope.name(), envelope.attachment()), (name, golden));
     }
 }
@@ -325,9 +338,8 @@ fn the_state_of_a_repair() {
 #[test]
 fn the_history_of_a_message() {
     let clearance = numbers(&[7, 8, 3, 9, 5, 1, 1, 1, 3, 9, 1]);
-    let with = |history: &[u8]| {
-        Envelope::from_parts(NodeId(1), NodeId(2), None, &clearance)?.with_history(history)
-    };
+    let with =
+        |history: &[u8]| Envelope::from_parts(NodeId(1), NodeId(2), None, &clearance, history);
     // Two terms, each as first index, term and nonce; the last and the committed index; a term set aside.
     let golden = numbers(&[2, 1, 1, 77, 6, 3, 88, 9, 5, 1, 10, 4, 99]);
     assert_eq!(with(&golden).unwrap().history(), golden);

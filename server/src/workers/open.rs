@@ -3,7 +3,6 @@
 use std::io::ErrorKind;
 use std::sync::{Arc, Mutex};
 
-use afterimage_engine::__private::ServerPreset;
 use afterimage_engine::fs::Fs;
 use afterimage_engine::node::Node;
 use afterimage_engine::raft::LogView;
@@ -16,7 +15,6 @@ use tracing::{info, warn};
 use super::identity::store_id;
 use super::marks::{self, MarkFiles};
 use super::{Queues, Running, Thread, Workers, outvoted};
-use crate::config::Config;
 use crate::core::Core;
 use crate::host::ServerEnv;
 use crate::identity::Identity;
@@ -160,8 +158,8 @@ fn open_node(
     }
     rt::create_private_dir(dir).map_err(Error::io(format!("create {}", dir.display())))?;
     let names = outvoted::keep_state(&*fs, config)?;
-    let (mut node, report) = preset(config)
-        .builder(config.for_node(&identity.founders()))
+    let (mut node, report) = config
+        .for_node(&identity.founders())
         .may_found(identity.may_found(&names))
         .open(host(shared, fs.clone()), dir, machine)
         .run()?;
@@ -244,30 +242,4 @@ fn preallocate(node: &Node<Machine>) -> Result<(), Error> {
     preallocator.begin();
     while preallocator.step()? == Step::Ran {}
     Ok(())
-}
-
-fn preset(config: &Config) -> ServerPreset {
-    ServerPreset {
-        backlog_max: config.backlog_max,
-        snapshot_bytes: config.snapshot_bytes,
-        repair: config.repair_options(),
-        session_limits: config.answers,
-        lends_reads: true,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use afterimage_engine::NodeId;
-
-    use super::*;
-
-    #[test]
-    fn the_default_node_is_the_one_that_the_simulator_runs() {
-        let config = Config::new("test", NodeId(1), "dir", [(NodeId(1), "localhost:1")]);
-        let (mut own, simulated) = (preset(&config), ServerPreset::default());
-        // This follows from the length of a tick, which a plan chooses.
-        own.repair.scrub_bytes_per_tick = simulated.repair.scrub_bytes_per_tick;
-        assert_eq!(format!("{own:?}"), format!("{simulated:?}"));
-    }
 }

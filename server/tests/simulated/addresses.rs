@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use afterimage_madsim::{Crash, NodeDisk};
-use afterimage_server::engine::__private::LaterRule;
+use afterimage_server::engine::rule::Rule;
 use afterimage_server::simulation::__private::set_name;
 use afterimage_server::{Client, ClientConfig, Freshness, NodeId};
 use madsim::net::NetSim;
@@ -105,20 +105,20 @@ async fn run<F: Future<Output = Met> + Send + 'static>(episode: fn(Ledger) -> F)
 fn a_client_tries_each_address_of_a_name() {
     let required = ["a member that hangs", "a member that is cut off"];
     small::campaign(6, &required, || run(share_a_name));
-    let bug = LaterRule::AddressesAreTriedInTurn;
+    let bug = Rule::AddressesAreTriedInTurn;
     small::detect(bug, 4, "stays with one address", || run(share_a_name));
 }
 
 #[test]
 fn members_outlast_their_resolver() {
     small::campaign(2, &[], || run(lose_the_resolver));
-    let bug = LaterRule::FailedLookupsKeepTheAnswer;
+    let bug = Rule::FailedLookupsKeepTheAnswer;
     small::detect(bug, 0, "parts two members", || run(lose_the_resolver));
 }
 
 #[test]
 fn a_member_that_has_missed_a_correction_catches_up() {
     small::campaign(2, &[], || run(correct_an_address));
-    let bug = LaterRule::AddressesAreTriedInTurn;
+    let bug = Rule::AddressesAreTriedInTurn;
     small::detect(bug, 4, "stays with one address", || run(correct_an_address));
 }

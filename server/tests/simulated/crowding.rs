@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use afterimage_server::engine::__private::LaterRule;
+use afterimage_server::engine::rule::Rule;
 use afterimage_server::{NodeId, Role};
 use madsim::runtime::Handle;
 use madsim::time::{sleep, timeout};
@@ -76,11 +76,6 @@ fn campaign() {
 
 #[test]
 fn seeded_bugs_are_detected() {
-    small::detect(LaterRule::OperatorsNeedNoSlot, 3, "locked out", run);
-    small::detect(
-        LaterRule::ClientsDialPastASilentServer,
-        11,
-        "frozen member",
-        run,
-    );
+    small::detect(Rule::OperatorsNeedNoSlot, 3, "locked out", run);
+    small::detect(Rule::ClientsDialPastASilentServer, 11, "frozen member", run);
 }

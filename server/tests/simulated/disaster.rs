@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use afterimage_madsim::{Crash, CrashPoint, FaultKind, NodeDisk};
-use afterimage_server::engine::__private::LaterRule;
+use afterimage_server::engine::rule::Rule;
 use afterimage_server::{
     Backup, Client, Config, Error, Freshness, InMemory, NodeId, Server, Survivor,
 };
@@ -272,13 +272,13 @@ fn campaign() {
 #[test]
 fn seeded_bugs_are_detected() {
     small::detect(
-        LaterRule::RestoredClustersAreNew,
+        Rule::RestoredClustersAreNew,
         0,
         "an old member has joined",
         run,
     );
-    small::detect(LaterRule::RestoresAreAtomic, 1, "it does not start", run);
-    small::detect(LaterRule::BackupsAreSynced, 11, "Backup {", run);
+    small::detect(Rule::RestoresAreAtomic, 1, "it does not start", run);
+    small::detect(Rule::BackupsAreSynced, 11, "Backup {", run);
 }
 
 #[test]

@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use afterimage_madsim::{Crash, NodeDisk};
-use afterimage_server::engine::__private::LaterRule;
 use afterimage_server::engine::host::CountingEnv;
 use afterimage_server::engine::inspect::Inspector;
+use afterimage_server::engine::rule::Rule;
 use afterimage_server::{Client, Config, DiskMachine, Error, Freshness, Index, NodeId, Server};
 use madsim::net::NetSim;
 use madsim::runtime::{Handle, NodeHandle};
@@ -326,8 +326,8 @@ fn a_server_that_began_empty_does_not_lead_alone() {
 
 #[test]
 fn seeded_bugs_are_detected() {
-    let bug = LaterRule::CheckpointsNameTheirLeader;
+    let bug = Rule::CheckpointsNameTheirLeader;
     small::detect(bug, 0, "joins two histories", || run(return_late));
-    let bug = LaterRule::LostVotesAreDoubted;
+    let bug = Rule::EmptyDirectoriesAreDoubted;
     small::detect(bug, 0, "leads alone", || run(add_the_founder_again));
 }

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use afterimage_madsim::{Crash, FaultKind, NodeDisk};
-use afterimage_server::engine::__private::LaterRule;
+use afterimage_server::engine::rule::Rule;
 use afterimage_server::{Config, Error, NodeId, Server};
 use futures_util::FutureExt;
 use madsim::runtime::{Handle, NodeHandle};
@@ -197,13 +197,8 @@ fn campaign() {
 
 #[test]
 fn seeded_bugs_are_detected() {
-    small::detect(LaterRule::FoundersAreCompared, 2, "different clusters", run);
-    small::detect(
-        LaterRule::ClusterIdsAreCompared,
-        13,
-        "different clusters",
-        run,
-    );
+    small::detect(Rule::FoundersAreCompared, 2, "different clusters", run);
+    small::detect(Rule::ClusterIdsAreCompared, 13, "different clusters", run);
 }
 
 #[test]

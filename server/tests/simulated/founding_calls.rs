@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use afterimage_madsim::{Crash, CrashPoint, NodeDisk};
-use afterimage_server::engine::__private::LaterRule;
+use afterimage_server::engine::rule::Rule;
 use afterimage_server::{Error, Founded, NodeId, Status};
 use madsim::net::NetSim;
 use madsim::runtime::{Handle, NodeHandle};
@@ -269,10 +269,8 @@ fn a_founding_outlasts_a_crash_at_each_operation_of_its_server() {
 
 #[test]
 fn seeded_bugs_are_detected() {
-    // A server takes a founding that has another ticket.
-    let bug = LaterRule::WipedMembersLearnTheFounders;
+    let bug = Rule::FoundingsNameTheirDirectories;
     small::detect(bug, 0, "a delayed call has begun", run);
-    // A caller ignores its receipt.
-    let bug = LaterRule::ClientsPinTheCluster;
+    let bug = Rule::FoundingsHeedTheirReceipt;
     small::detect(bug, 0, "a repeated call has begun", run);
 }

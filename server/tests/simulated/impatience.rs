@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use afterimage_madsim::{DiskConfig, NodeDisk};
-use afterimage_server::engine::__private::LaterRule;
+use afterimage_server::engine::rule::Rule;
 use afterimage_server::simulation::__private::{Link, now};
 use afterimage_server::{Client, ClientConfig, Error, Freshness, Server, SharedClient};
 use madsim::runtime::Handle;
@@ -300,11 +300,11 @@ fn a_call_whose_caller_has_left_never_runs() {
 
 #[test]
 fn seeded_bugs_are_detected() {
-    let bug = LaterRule::AbandonedCallsAreDropped;
+    let bug = Rule::AbandonedCallsAreDropped;
     small::detect(bug, 0, "a caller has left", || run(leave_the_queue));
     for (bug, seed) in [
-        (LaterRule::OverloadedQueuesAreShort, 3),
-        (LaterRule::LateCallsAreRefused, 2),
+        (Rule::OverloadedQueuesAreShort, 3),
+        (Rule::LateCallsAreRefused, 2),
     ] {
         small::detect(bug, seed, "is answered", || run(press));
     }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use afterimage_server::NodeId;
-use afterimage_server::engine::__private::LaterRule;
+use afterimage_server::engine::rule::Rule;
 use afterimage_server::simulation::__private::now;
 use madsim::net::NetSim;
 use madsim::runtime::Handle;
@@ -100,8 +100,8 @@ fn a_successor_serves_soon_however_long_the_followers_were_slow() {
 #[test]
 fn seeded_bugs_are_detected() {
     for (bug, seed) in [
-        (LaterRule::ProposalsFollowAMajority, 0),
-        (LaterRule::NeededFollowersTakeTheLog, 4),
+        (Rule::ProposalsFollowAMajority, 0),
+        (Rule::NeededFollowersTakeTheLog, 4),
     ] {
         small::detect(bug, seed, "no successor serves", || run(replace_the_leader));
     }

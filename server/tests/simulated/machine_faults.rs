@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use afterimage_madsim::__private::hang_reads;
 use afterimage_madsim::{Crash, Error, NodeDisk, Test};
-use afterimage_server::engine::__private::LaterRule;
+use afterimage_server::engine::rule::Rule;
 use afterimage_server::simulation::__private::{
     Ailment, ELECTION_TIMEOUT, MachineFault, POISON, Resources, SLOW_CALL, Slow, World, address,
     diverge, explore_comparisons, now, service,
@@ -18,7 +18,7 @@ use crate::kv;
 const LEADER: NodeId = NodeId(1);
 
 /// Each rule comes with a part of the failure's message.
-fn check<F>(seeds: u64, rules: &[(LaterRule, &str)], script: fn(Arc<World>, Client) -> F)
+fn check<F>(seeds: u64, rules: &[(Rule, &str)], script: fn(Arc<World>, Client) -> F)
 where
     F: Future<Output = ()> + Send + 'static,
 {
@@ -28,18 +28,18 @@ where
 fn check_with<F>(
     slow: Option<Slow>,
     seeds: u64,
-    rules: &[(LaterRule, &str)],
+    rules: &[(Rule, &str)],
     script: fn(Arc<World>, Client) -> F,
 ) where
     F: Future<Output = ()> + Send + 'static,
 {
-    let run = |broken: Option<LaterRule>| {
+    let run = |broken: Option<Rule>| {
         let test = Test::new()
             .seeds(seeds)
             .allow_unfired_faults()
             .shrink_runs(0);
         test.try_run(|| async move {
-            let _bug = broken.map(LaterRule::broken);
+            let _bug = broken.map(Rule::broken);
             let resources = Resources {
                 compares: true,
                 slow,
@@ -85,7 +85,7 @@ fn hang(world: &World, id: NodeId) {
 fn a_leader_whose_machine_hangs_hands_over() {
     check(
         3,
-        &[(LaterRule::StuckServersHandOver, "no write")],
+        &[(Rule::StuckServersHandOver, "no write")],
         |world, mut client| async move {
             hang(&world, LEADER);
             let write = timeout(5 * ELECTION_TIMEOUT, client.propose("work 0 a ")).await;
@@ -99,7 +99,7 @@ fn a_leader_whose_machine_hangs_hands_over() {
 fn a_leader_stays_but_claims_nothing_if_all_machines_hang() {
     check(
         1,
-        &[(LaterRule::StuckServersClaimNoLeadership, "claims")],
+        &[(Rule::StuckServersClaimNoLeadership, "claims")],
         |world, mut client| async move {
             for id in world.ids() {
                 hang(&world, id);
@@ -115,8 +115,8 @@ fn a_leader_stays_but_claims_nothing_if_all_machines_hang() {
 #[test]
 fn a_leader_whose_reads_hang_reports_gives_way_and_saves_snapshots() {
     let rules = [
-        (LaterRule::ReadsRunOutsideTheNode, "under the core's lock"),
-        (LaterRule::StuckServersHandOver, "stays behind"),
+        (Rule::ReadsRunOutsideTheNode, "under the core's lock"),
+        (Rule::StuckServersHandOver, "stays behind"),
     ];
     check(3, &rules, |world, mut client| async move {
         let behind = NodeId(3);
@@ -141,7 +141,7 @@ fn a_leader_whose_reads_hang_reports_gives_way_and_saves_snapshots() {
 /// No write waits, so the engine sees no stalled disk. Only the seeds with a small cache read it.
 #[test]
 fn a_leader_whose_machine_waits_for_a_hung_read_hands_over() {
-    let rules = [(LaterRule::StuckServersHandOver, "no read")];
+    let rules = [(Rule::StuckServersHandOver, "no read")];
     check(6, &rules, |world, mut client| async move {
         let base = client.status(LEADER).await.unwrap().commit_index.0;
         let stall = MachineFault::Stalls(3 * ELECTION_TIMEOUT / 2);
@@ -165,7 +165,7 @@ fn a_leader_whose_machine_waits_for_a_hung_read_hands_over() {
 fn a_query_that_panics_stops_no_server() {
     check(
         1,
-        &[(LaterRule::QueriesFailAlone, "stops over a panic")],
+        &[(Rule::QueriesFailAlone, "stops over a panic")],
         |_, mut client| async move {
             assert!(matches!(
                 client.read(POISON).await,
@@ -178,8 +178,8 @@ fn a_query_that_panics_stops_no_server() {
 #[test]
 fn a_slow_query_runs_once_and_holds_up_writes_only_until_the_handover() {
     let rules = [
-        (LaterRule::SlowQueriesRunOnce, "runs again"),
-        (LaterRule::StuckServersHandOver, "holds up"),
+        (Rule::SlowQueriesRunOnce, "runs again"),
+        (Rule::StuckServersHandOver, "holds up"),
     ];
     check(2, &rules, |world, mut writer| async move {
         let direct = world.client_config(3, 4 * SLOW_CALL, ELECTION_TIMEOUT);
@@ -221,9 +221,9 @@ fn a_slow_query_runs_once_and_holds_up_writes_only_until_the_handover() {
 #[test]
 fn a_flawed_member_stops_serving_and_rebuilds() {
     let rules = [
-        (LaterRule::OutvotedServersDoNotServe, "serves a state"),
-        (LaterRule::OutvotedSnapshotsAreSetAside, "stay different"),
-        (LaterRule::BackupsAreCompared, "a backup has a wrong"),
+        (Rule::OutvotedServersDoNotServe, "serves a state"),
+        (Rule::OutvotedSnapshotsAreSetAside, "stay different"),
+        (Rule::BackupsAreCompared, "a backup has a wrong"),
     ];
     check(4, &rules, |world, mut client| async move {
         fill(&mut client, 30).await;
@@ -237,7 +237,7 @@ fn a_flawed_member_stops_serving_and_rebuilds() {
 fn a_leader_whose_machine_limps_shows_its_lag_and_hands_over() {
     check(
         2,
-        &[(LaterRule::LaggingLeadersHandOver, "still leads")],
+        &[(Rule::LaggingLeadersHandOver, "still leads")],
         |world, mut client| async move {
             world
                 .monitor
@@ -273,7 +273,7 @@ async fn restart_slowly(world: &World, client: &mut Client, id: NodeId) {
 
 #[test]
 fn a_transfer_waits_for_a_restore() {
-    let rules = [(LaterRule::SuccessorsHaveApplied, "hands over to node 3")];
+    let rules = [(Rule::SuccessorsHaveApplied, "hands over to node 3")];
     check_with(
         Some(Slow::Restore),
         2,
@@ -287,7 +287,7 @@ fn a_transfer_waits_for_a_restore() {
 
 #[test]
 fn a_leader_that_is_removed_or_stalled_passes_over_a_member_that_restores() {
-    let rules = [(LaterRule::SuccessorsHaveApplied, "hands over to")];
+    let rules = [(Rule::SuccessorsHaveApplied, "hands over to")];
     check_with(
         Some(Slow::Restore),
         4,
@@ -314,15 +314,15 @@ fn a_leader_that_is_removed_or_stalled_passes_over_a_member_that_restores() {
 #[test]
 fn one_flipped_bit_outvotes_no_right_state() {
     println!("{} states", explore_comparisons().unwrap());
-    let _bug = LaterRule::CopiesHaveNoVote.broken();
+    let _bug = Rule::CopiesHaveNoVote.broken();
     explore_comparisons().unwrap_err();
 }
 
 #[test]
 fn snapshots_take_no_flaw_to_all_members() {
     let rules = [
-        (LaterRule::CopiesHaveNoVote, "has reached all"),
-        (LaterRule::DisputesStopSnapshots, "has reached all"),
+        (Rule::CopiesHaveNoVote, "has reached all"),
+        (Rule::DisputesStopSnapshots, "has reached all"),
     ];
     check(8, &rules, |world, _| async move {
         diverge(&world, LEADER, /* spreads */ true).await;

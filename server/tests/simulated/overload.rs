@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use afterimage_madsim::spend;
-use afterimage_server::engine::__private::LaterRule;
+use afterimage_server::engine::rule::Rule;
 use afterimage_server::simulation::__private::{Link, now, relay};
 use afterimage_server::{
     Error, Freshness, Index, NodeId, Server, SharedClient, SnapshotSource, StateMachine, Term,
@@ -367,18 +367,14 @@ fn a_long_command_does_not_cost_the_writes_as_much_again() {
 #[test]
 fn seeded_bugs_are_detected() {
     for (bug, seed, message) in [
-        (LaterRule::CallsShareTheMachine, 0, "starve"),
-        (LaterRule::LagsCountOnlyApplies, 0, "goes round"),
-        (LaterRule::ProposalsFollowTheMachine, 0, "starve"),
-        (
-            LaterRule::OverloadIsRefused,
-            0,
-            "neither served nor refused",
-        ),
+        (Rule::CallsShareTheMachine, 0, "starve"),
+        (Rule::LagsCountOnlyApplies, 0, "goes round"),
+        (Rule::ProposalsFollowTheMachine, 0, "starve"),
+        (Rule::OverloadIsRefused, 0, "neither served nor refused"),
     ] {
         small::detect(bug, seed, message, || run(share_the_machine));
     }
-    let bug = LaterRule::LaggingLeadersHandOver;
+    let bug = Rule::LaggingLeadersHandOver;
     small::detect(bug, 0, "helps: 0 handovers", || run(limp));
-    small::detect(LaterRule::FutileHandoversBackOff, 1, "futile", || run(limp));
+    small::detect(Rule::FutileHandoversBackOff, 1, "futile", || run(limp));
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use afterimage_madsim::{Crash, CrashPoint, FaultKind};
-use afterimage_server::engine::__private::LaterRule;
+use afterimage_server::engine::rule::Rule;
 use afterimage_server::{
     Backup, Client, ClientConfig, Error, Freshness, NodeId, SharedClient, Status, Survivor,
 };
@@ -311,9 +311,9 @@ fn campaign_of_failures() {
 #[test]
 fn seeded_bugs_are_detected() {
     let run = || operate(restored_on_each_machine());
-    small::detect(LaterRule::ClientsPinTheCluster, 0, "used the clusters", run);
+    small::detect(Rule::ClientsPinTheCluster, 0, "used the clusters", run);
     let run = || operate(restored_one_after_another());
-    small::detect(LaterRule::RestoresRaiseTheTerm, 0, "term goes back", run);
+    small::detect(Rule::RestoresRaiseTheTerm, 0, "term goes back", run);
     let run = || operate(old_member_returns());
-    small::detect(LaterRule::JoinersFollowTheLeader, 0, "but node", run);
+    small::detect(Rule::JoinersFollowTheLeader, 0, "but node", run);
 }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use afterimage_madsim::{Crash, Error, NodeDisk, Test};
 use afterimage_server::NodeId;
-use afterimage_server::engine::__private::LaterRule;
 use afterimage_server::engine::rule::{Broken, Rule};
 use afterimage_server::simulation::__private::{
     CROWD, Coverage, ELECTION_TIMEOUT, Resources, SLOW_CALL,
@@ -56,24 +55,24 @@ bugs! {
     Rule::FollowersAcknowledgeWhatIsDurable, 434, &["remembers more of it"], quick;
     Rule::ReadsAskAQuorum, 1455, &["not linearizable"], quick;
     Rule::InstallsBringTheirMembers, 182, &["two memberships at"], quick;
-    LaterRule::MachinesRunOutsideTheNode, 6, &["does not report its status"], slow;
-    LaterRule::StalledLeadersHandOver, 859, &["the disk of leader"], quick;
-    LaterRule::SuccessorsHaveApplied, 210, &["hands over to node"], slow;
-    LaterRule::PiecesFollowTheLink, 6904, &["unavailable"], thin;
-    LaterRule::LogsAreKeptForCatchingUp, 796, &["does not catch up"], thin;
-    LaterRule::LearnersThatKeepUpArePromoted, 250, &["is not promoted"], distant;
-    LaterRule::ChangesKeepAWorkingMajority, 3883, &["accepts the voters"], quick;
-    LaterRule::RemovedMembersAreTold, 104, &["is not told of its removal"], quick;
-    LaterRule::SnapshotsFollowFreeSpace, 289, &["out of space"], finite;
-    LaterRule::TrailsFollowFreeSpace, 953, &["out of space"], finite;
-    LaterRule::FollowersCatchUpToRead, 2, &["not linearizable"], quick;
-    LaterRule::LostForwardsAreUnknown, 111, &["reported as without effect", "two indexes of the write"], quick;
-    LaterRule::DamagedTailsAreNotTorn, 1141, &["no repair", "two terms of committed entry", "has another history"], damaged;
-    LaterRule::DamagedFilesAreKept, 61, &["no repair"], damaged;
-    LaterRule::LostEntriesStillCountInVotes, 829, LOST_COMMIT, damaged;
-    LaterRule::ForgetfulMembersDoNotVote, 109, LOST_COMMIT, damaged;
-    LaterRule::PeersRememberIncarnations, 173, LOST_COMMIT, damaged;
-    LaterRule::EntriesAreGatheredWithoutALeader, 21, &["no repair"], damaged;
+    Rule::MachinesRunOutsideTheNode, 6, &["does not report its status"], slow;
+    Rule::StalledLeadersHandOver, 859, &["the disk of leader"], quick;
+    Rule::SuccessorsHaveApplied, 210, &["hands over to node"], slow;
+    Rule::PiecesFollowTheLink, 6904, &["unavailable"], thin;
+    Rule::LogsAreKeptForCatchingUp, 796, &["does not catch up"], thin;
+    Rule::LearnersThatKeepUpArePromoted, 250, &["is not promoted"], distant;
+    Rule::ChangesKeepAWorkingMajority, 3883, &["accepts the voters"], quick;
+    Rule::RemovedMembersAreTold, 104, &["is not told of its removal"], quick;
+    Rule::SnapshotsFollowFreeSpace, 289, &["out of space"], finite;
+    Rule::TrailsFollowFreeSpace, 953, &["out of space"], finite;
+    Rule::FollowersCatchUpToRead, 2, &["not linearizable"], quick;
+    Rule::LostForwardsAreUnknown, 111, &["reported as without effect", "two indexes of the write"], quick;
+    Rule::DamagedTailsAreNotTorn, 1141, &["no repair", "two terms of committed entry", "has another history"], damaged;
+    Rule::DamagedFilesAreKept, 61, &["no repair"], damaged;
+    Rule::LostEntriesStillCountInVotes, 829, LOST_COMMIT, damaged;
+    Rule::ForgetfulMembersDoNotVote, 109, LOST_COMMIT, damaged;
+    Rule::PeersRememberIncarnations, 173, LOST_COMMIT, damaged;
+    Rule::EntriesAreGatheredWithoutALeader, 21, &["no repair"], damaged;
 }
 
 fn damaged(resources: &Resources) -> bool {
@@ -168,7 +167,7 @@ fn a_server_whose_disk_hangs_in_an_install_reports_its_status() {
     let test = || Test::new().seeds(4).allow_unfired_faults();
     test().run(hang_in_an_install);
     let with_bug = test().shrink_runs(0).try_run(|| async {
-        let _bug = LaterRule::InstallsRunOutsideTheNode.broken();
+        let _bug = Rule::InstallsRunOutsideTheNode.broken();
         hang_in_an_install().await;
     });
     assert!(matches!(with_bug, Err(Error::Failed(it)) if it.message.contains("no status")));
@@ -210,7 +209,7 @@ fn followers_with_a_full_backlog_keep_their_leader() {
     let test = || Test::new().seeds(12).allow_unfired_faults();
     test().run(crowd_behind_a_slow_command);
     let with_bug = test().shrink_runs(0).try_run(|| async {
-        let _bug = LaterRule::BusyFollowersAnswer.broken();
+        let _bug = Rule::BusyFollowersAnswer.broken();
         crowd_behind_a_slow_command().await;
     });
     assert!(matches!(with_bug, Err(Error::Failed(it)) if it.message.contains("is deposed")));

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use afterimage_madsim::{Crash, NodeDisk};
-use afterimage_server::engine::__private::LaterRule;
+use afterimage_server::engine::rule::Rule;
 use afterimage_server::{__private, Error};
 use madsim::net::NetSim;
 use madsim::runtime::{Handle, NodeHandle};
@@ -172,6 +172,6 @@ fn an_idle_client_renews_its_session_before_a_command() {
 
 #[test]
 fn the_seeded_bug_is_detected() {
-    let bug = LaterRule::ForgottenSessionsAreRefused;
+    let bug = Rule::ForgottenSessionsAreRefused;
     small::detect(bug, 0, "was applied twice", run);
 }

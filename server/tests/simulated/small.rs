@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use afterimage_madsim::{Error as TestError, Test};
-use afterimage_server::engine::__private::LaterRule;
+use afterimage_server::engine::rule::Rule;
 use afterimage_server::{
     Client, ClientConfig, Config, Error, Index, NodeId, Security, Server, SnapshotSource,
     StateMachine, found,
@@ -191,7 +191,7 @@ pub type Met = Vec<&'static str>;
 
 fn simulate<F: Future<Output = Met>>(
     seeds: Range<u64>,
-    bug: Option<LaterRule>,
+    bug: Option<Rule>,
     run: fn() -> F,
 ) -> Result<(u64, BTreeMap<&'static str, u64>), TestError> {
     let total = Mutex::new(BTreeMap::new());
@@ -203,7 +203,7 @@ fn simulate<F: Future<Output = Met>>(
         test
     };
     let report = test.try_run(|| async {
-        let _bug = bug.map(LaterRule::broken);
+        let _bug = bug.map(Rule::broken);
         for met in run().await {
             *total.lock().unwrap().entry(met).or_default() += 1;
         }
@@ -223,7 +223,7 @@ pub fn campaign<F: Future<Output = Met>>(seeds: u64, required: &[&str], run: fn(
 
 /// Checks that `seed`, or after a change of the runs a later one, fails with this `message` when
 /// the rule is broken, and passes when it is kept.
-pub fn detect<F: Future<Output = Met>>(bug: LaterRule, seed: u64, message: &str, run: fn() -> F) {
+pub fn detect<F: Future<Output = Met>>(bug: Rule, seed: u64, message: &str, run: fn() -> F) {
     let Err(TestError::Failed(failure)) = simulate(seed..seed + 200, Some(bug), run) else {
         panic!("200 seeds do not detect a broken {bug:?}");
     };

@@ -126,13 +126,12 @@ mod tests {
             data,
             done,
         };
-        let piece = Message {
+        let piece = afterimage_testing::Peers::default().envelope(Message {
             from,
             to,
             term,
             body,
-        }
-        .into();
+        });
         let offered = start
             .append(1, "1/4")
             .observed()

@@ -1,17 +1,9 @@
 //! Decides whether a failed run has caught its seeded bug.
 
 use crate::execute::Runner;
+use crate::model::Outcome;
 use crate::model::mutants::{MutantInfo, may_break};
 use crate::model::verdict::Verdict;
-use crate::model::{Outcome, Plan};
-
-/// The plan with the nodes that it has with `bug`, to be run without the bug. They differ from its
-/// own only before version 3 of the text.
-pub fn on_nodes_of(plan: &Plan, bug: &MutantInfo) -> Plan {
-    let mut plan = plan.clone();
-    plan.node = plan.node.for_run(&plan.scenario, Some(bug));
-    plan
-}
 
 /// Whether a run with this seeded bug catches it: the run breaks one of the bug's own rules, and the
 /// same plan does not fail without the bug. Otherwise a false alarm would count.
@@ -23,6 +15,6 @@ pub fn is_caught(bug: &MutantInfo, run: &Outcome) -> bool {
         return false;
     }
     // Some rules apply only outside the fault model, where the correct engine breaks other ones.
-    let control = Runner::new(None).run(&on_nodes_of(&run.resolved, bug));
+    let control = Runner::new(None).run(&run.resolved);
     !matches!(control.verdict, Verdict::Fail(_)) && control.rule() != Some(rule)
 }

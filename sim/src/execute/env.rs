@@ -22,7 +22,7 @@ pub(crate) struct SimEnv {
 struct Inner {
     rng: SimRng,
     events: Vec<Event>,
-    /// `events` has these too, but only as text.
+    /// `events` has these too, but the trace takes those before the checker of repairs can ask.
     repairs: Vec<RepairEvent>,
 }
 
@@ -77,14 +77,14 @@ impl Env for SimEnv {
     }
 
     fn observe(&self, event: Event) {
-        self.lock().events.push(event);
-    }
-
-    fn observe_repair(&self, event: RepairEvent) {
-        if !matches!(event, RepairEvent::Scrubbed { .. }) {
-            let what = event.to_string();
-            self.observe(Event::Decided { what });
-            self.lock().repairs.push(event);
+        let mut inner = self.lock();
+        if let Event::Repair(repair) = &event {
+            // The scrub would fill the trace.
+            if let RepairEvent::Scrubbed { .. } = **repair {
+                return;
+            }
+            inner.repairs.push((**repair).clone());
         }
+        inner.events.push(event);
     }
 }

@@ -35,12 +35,7 @@ impl PassingRun {
         mutant: Option<&'static MutantInfo>,
     ) -> Option<PassingRun> {
         let failing = failed.walkthrough.as_ref().filter(|it| it.omitted == 0)?;
-        // Only the bug may differ between the two runs.
-        let node = (failed.resolved.node).for_run(&failed.resolved.scenario, mutant);
-        let plan = &Plan {
-            node,
-            ..failed.resolved.clone()
-        };
+        let plan = &failed.resolved;
         if let Some(mutant) = mutant {
             let without = format!("the bug `{}`", mutant.name);
             return PassingRun::run(runner, without, failing, plan);

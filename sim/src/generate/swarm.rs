@@ -154,17 +154,14 @@ fn gap_and_focus(rng: &mut SimRng, nodes: u64) -> (Ratio, Focus) {
     (gap, focus)
 }
 
-/// One seed in eight has plain nodes, and one saves snapshots by the size of the log.
+/// One seed in eight has hosts that lend nothing, and one saves snapshots by the size of the log.
 pub(super) fn node_setup(seed: u64) -> NodeSetup {
     match seed % 8 {
         1 => NodeSetup {
             snapshot_bytes: 4096,
             ..draw_node(seed)
         },
-        7 => NodeSetup {
-            plain: true,
-            ..NodeSetup::server()
-        },
+        7 => NodeSetup::default(),
         _ => draw_node(seed),
     }
 }

@@ -15,7 +15,7 @@ use crate::model::memory::TooLarge;
 use crate::model::reached::Reached;
 use crate::model::report::Activity;
 use crate::model::rule::RuleId;
-use crate::model::verdict::{Invariant, Particulars, Verdict};
+use crate::model::verdict::{Particulars, Verdict};
 use crate::model::walkthrough::events::Walkthrough;
 
 /// A broken rule, and what was seen.
@@ -170,15 +170,12 @@ impl Outcome {
         self.violation.as_ref().map(|found| found.rule)
     }
 
-    /// A cause names the failure only if a run without the checks of causes fails in no other way, in
-    /// two cases: seed files of versions 1 and 2 expect the harm, and the harm of a store's mistake
-    /// explains it better.
-    pub(crate) fn or_harm(self, is_older: bool, without_causes: impl FnOnce() -> Self) -> Self {
-        let is_cause =
-            |rule: RuleId| rule.names_its_cause() || rule == Invariant::MembershipSafety.into();
+    /// The harm of a store's mistake explains it better than its cause. So that cause names the failure
+    /// only if a run without the checks of causes fails in no other way.
+    pub(crate) fn or_harm(self, without_causes: impl FnOnce() -> Self) -> Self {
         let harm = self
             .rule()
-            .is_some_and(|rule| (is_older && is_cause(rule)) || rule.is_store_cause())
+            .is_some_and(|rule| rule.is_store_cause())
             .then(without_causes);
         harm.filter(|it| matches!(it.verdict, Verdict::Fail(_)))
             .unwrap_or(self)

@@ -11,8 +11,6 @@ pub(crate) const OWN_INVARIANT: &str = "own-invariant";
 /// What a violation shows, which decides how it is explained.
 #[derive(PartialEq)]
 enum Shows {
-    /// The faulty step itself, before any harm.
-    Cause,
     /// A cause in what a store writes or states.
     StoreCause,
     /// A healthy majority that does not serve during the faults.
@@ -97,23 +95,23 @@ rules! {
         "A follower commits no further than an append of its leader has reached.",
     HeedsNewerTerm = "heeds-newer-term" under HardStateMonotonic, Other:
         "A member that has had an answer in a newer term no longer leads in an older term.",
-    RequestAnswered = "request-answered" under Converges, Cause:
+    RequestAnswered = "request-answered" under Converges, Other:
         "A member answers each request that its process has taken.",
-    RefusalHasNoEffect = "refusal-has-no-effect" under Linearizable, Cause:
+    RefusalHasNoEffect = "refusal-has-no-effect" under Linearizable, Other:
         "A put takes no effect through a leader that has refused each of its attempts.",
-    ElectionEvidence = "election-evidence" under ElectionSafety, Cause:
+    ElectionEvidence = "election-evidence" under ElectionSafety, Other:
         "A member campaigns, votes and leads only after the messages that permit it.",
-    VoteEvidence = "vote-evidence" under LeaderCompleteness, Cause:
+    VoteEvidence = "vote-evidence" under LeaderCompleteness, Other:
         "A candidate claims no more log than it has, and gets no vote from a better log.",
-    AppendEvidence = "append-evidence" under LogMatching, Cause:
+    AppendEvidence = "append-evidence" under LogMatching, Other:
         "A member sends, appends, acknowledges and drops entries only as its log and its leader permit.",
-    CommitEvidence = "commit-evidence" under StateMachineSafety, Cause:
+    CommitEvidence = "commit-evidence" under StateMachineSafety, Other:
         "A member treats an entry as committed only after a majority or a leader has told it so.",
-    SnapshotEvidence = "snapshot-evidence" under Converges, Cause:
+    SnapshotEvidence = "snapshot-evidence" under Converges, Other:
         "A leader sends a member no second snapshot while its log continues the first.",
-    ReadEvidence = "read-evidence" under FreshReads, Cause:
+    ReadEvidence = "read-evidence" under FreshReads, Other:
         "A leader answers a read only after a majority has confirmed its term and its state is current.",
-    RefusalEvidence = "refusal-evidence" under Linearizable, Cause:
+    RefusalEvidence = "refusal-evidence" under Linearizable, Other:
         "A leader never refuses a put that it has appended.",
     MajorityServes = "majority-serves" under Converges, Availability:
         "While a majority is healthy and linked, each call completes in time.",
@@ -185,10 +183,6 @@ impl RuleId {
             std::iter::once(invariant.into())
                 .chain(specific.filter(move |it| it.invariant() == invariant))
         })
-    }
-
-    pub(crate) fn names_its_cause(self) -> bool {
-        matches!(self.shows(), Shows::Cause | Shows::StoreCause)
     }
 
     pub(crate) fn is_store_cause(self) -> bool {

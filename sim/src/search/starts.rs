@@ -5,7 +5,7 @@ use afterimage_engine::NodeId;
 
 use super::near;
 use crate::generate::DENSE;
-use crate::model::plan::{Cluster, Heal, NodeKind, NodeSetup};
+use crate::model::plan::{Cluster, Heal, NodeSetup};
 use crate::model::{Action, Plan, Step, Target};
 use crate::rng::SimRng;
 
@@ -20,7 +20,7 @@ pub(super) fn adopted(mut plan: Plan) -> Option<Plan> {
         return None;
     }
     DENSE.clone_into(&mut plan.scenario);
-    if plan.node.kind != NodeKind::Server {
+    if plan.node.plain {
         plan.node = NodeSetup {
             snapshot_bytes: plan.node.snapshot_bytes,
             apply_us: plan.node.apply_us,
@@ -28,7 +28,6 @@ pub(super) fn adopted(mut plan: Plan) -> Option<Plan> {
             ..NodeSetup::server()
         };
     }
-    plan.node.plain = false;
     if plan.cluster.heal == Heal::Nobody {
         plan.cluster.heal = Heal::All;
     }
@@ -80,7 +79,7 @@ mod tests {
         for story in STORIES {
             let start = adopted(story.parse()).expect(story.name);
             let plan = varied(&start, SimRng::new(1, "test"));
-            assert!(plan.node.is_server());
+            assert!(!plan.node.plain);
             assert!(plan.steps.is_sorted_by_key(|step| step.at_ms), "{plan}");
             assert_eq!(plan.to_string().parse(), Ok(plan));
         }

@@ -4,13 +4,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use afterimage_engine::host::CountingEnv;
-use afterimage_engine::node::{Input, Node, NodeConfig, Output, Task};
+use afterimage_engine::node::{Input, Node, NodeBuilder, Output, Task};
 use afterimage_engine::raft::{self, Body, LogView, Message};
 use afterimage_engine::store::Options;
 use afterimage_engine::{Host, Index, Membership, NodeId, Step, Term};
 use afterimage_sim::disk::SimFs;
 use afterimage_sim::kv::Kv;
-use afterimage_testing::meta;
+use afterimage_testing::{Peers, meta};
 
 use crate::store_faults::rig::entry;
 
@@ -19,6 +19,7 @@ const LEADER: NodeId = NodeId(1);
 struct Follower {
     disk: SimFs,
     node: Node<Kv>,
+    peers: Peers,
 }
 
 impl Follower {
@@ -29,22 +30,20 @@ impl Follower {
             fs: disk.boot(),
             env: Arc::<CountingEnv>::default(),
         };
-        let config = NodeConfig {
-            raft: raft::Config {
-                id: NodeId(2),
-                membership: Membership::of([LEADER, NodeId(2), NodeId(3)]),
-                ..raft::Config::default()
-            },
-            store: Options {
-                segment_bytes: 2048,
-                chunk_bytes: 512,
-                ..Options::default()
-            },
-            ..NodeConfig::default()
+        let config = raft::Config {
+            id: NodeId(2),
+            membership: Membership::of([LEADER, NodeId(2), NodeId(3)]),
+            ..raft::Config::default()
         };
-        let opening = Node::open(host, Path::new("/raft"), config, Kv::new());
-        let (node, _) = opening.run().unwrap();
-        Follower { disk, node }
+        let builder = NodeBuilder::new(config).may_found(true).store(Options {
+            segment_bytes: 2048,
+            chunk_bytes: 512,
+            ..Options::default()
+        });
+        let opening = builder.open(host, Path::new("/raft"), Kv::new());
+        let (mut node, _) = opening.run().unwrap();
+        let peers = Peers::greet(&mut node, NodeId(2), &[LEADER, NodeId(3)]);
+        Follower { disk, node, peers }
     }
 
     /// Delivers a message from the leader, and steps all tasks until none makes progress. Returns
@@ -56,7 +55,7 @@ impl Follower {
             term: Term(1),
             body,
         };
-        self.node.handle(Input::Message(message)).unwrap();
+        self.node.handle(self.peers.input(message)).unwrap();
         let mut stalled = Vec::new();
         loop {
             let mut ran = false;
@@ -99,11 +98,14 @@ fn a_log_does_not_wait_for_a_snapshot_that_its_leader_has_given_up() {
         data: vec![5; 8000],
         done: false,
     });
-    let asks = |output: &Output| {
-        matches!(output, Output::Send(message)
-            if matches!(message.body, Body::SnapshotWanted { offset: 8000, .. }))
+    let asks = |output: Output| {
+        let Output::Send(envelope) = output else {
+            return false;
+        };
+        let body = envelope.into_message().map(|message| message.body);
+        matches!(body, Some(Body::SnapshotWanted { offset: 8000, .. }))
     };
-    assert!(follower.node.outputs().iter().any(asks), "it is stored");
+    assert!(follower.node.outputs().any(asks), "it is stored");
     follower.disk.limit_space(None);
     // Enough ticks for the transfer to time out.
     for round in 0..500 {

@@ -71,8 +71,6 @@ impl Input {
 #[derive(Hash)]
 pub(super) struct Packet {
     pub envelope: Envelope,
-    /// An envelope's hash leaves this out.
-    history: Vec<u8>,
     /// What the sender had really promised by then.
     promise: Promise,
 }
@@ -244,17 +242,13 @@ impl Member {
         let (promise, is_remembered) = (self.truth.promise, self.truth.is_remembered);
         let names_members = self.truth.names_members;
         let pack = |mut envelope: Envelope| {
-            if let Some(outline) = envelope.outline.0.as_mut().filter(|_| !names_members) {
-                outline.others.clear();
+            if !names_members {
+                envelope.outline.others.clear();
             }
-            if let Some(stamp) = envelope.stamp.as_mut().filter(|_| !is_remembered) {
-                stamp.promised = Default::default();
+            if !is_remembered {
+                envelope.stamp.promised = Default::default();
             }
-            Packet {
-                history: envelope.history(),
-                envelope,
-                promise,
-            }
+            Packet { envelope, promise }
         };
         let envelopes = std::mem::take(&mut self.protocol.outputs.envelopes);
         Ok(envelopes.into_iter().map(pack).collect())
@@ -368,12 +362,7 @@ impl Member {
         Ok(())
     }
 
-    fn receive(
-        &mut self,
-        Packet {
-            envelope, promise, ..
-        }: &Packet,
-    ) -> Result<()> {
+    fn receive(&mut self, Packet { envelope, promise }: &Packet) -> Result<()> {
         if let Some(message) = self.ask(|protocol, cx| protocol.receive(envelope.clone(), cx))? {
             let checked = self.raft.check_message(&message, &self.log)?;
             // A server drops what it refuses. Within the fault model, `TwoLeaders` shows this cause.

@@ -12,7 +12,7 @@ use crate::defensive::defensive;
 use crate::error::Result;
 use crate::ids::{Index, NodeId};
 use crate::repair::envelope::{Note, Recall};
-use crate::repair::{Doubt, Envelope, Position};
+use crate::repair::{Doubt, Position};
 use crate::rule::rule;
 
 impl Protocol {
@@ -46,16 +46,6 @@ impl Protocol {
             if restores_vote {
                 self.forgive(last, cx);
             }
-        }
-    }
-
-    /// A leader without repair gives no clearance, so a new member could never join its cluster. Such
-    /// a member follows that leader as it would without repair, unless a witness shows that it is not new.
-    pub(super) fn join_leader_without_repair(&mut self, envelope: &Envelope, cx: &mut Context<'_>) {
-        let may_join = self.has_only_begun_empty(cx) && self.ticks >= self.timeout_ticks;
-        if may_join && envelope.is_from_leader(cx.raft.term()) {
-            cx.raft.give_up_doubt();
-            self.forgive(Position::default(), cx);
         }
     }
 

@@ -195,15 +195,7 @@ impl Protocol {
     /// fourth does not cover the terms that an older release has dropped: those kept so few that an
     /// upgrade would stop healthy members. Their snapshot replaces the log, and the server warns.
     fn contradiction(&self, envelope: &Envelope, knows_term: bool, raft: &Raft) -> Option<Index> {
-        let Some(theirs) = &envelope.outline.0 else {
-            // The sender has an older version or transport, so only one fork shows: a sole voter
-            // knows every other leader, because it must have added that leader itself.
-            let is_stranger = envelope.stamp.is_some()
-                && raft.may_have_led_alone()
-                && raft.is_from_unknown_leader(envelope.message()?);
-            defensive!("lone-voter-meets-unknown-leader", is_stranger);
-            return is_stranger.then_some(raft.history.last);
-        };
+        let theirs = &envelope.outline;
         let committed = self.committed(raft);
         let must_have_all_commits = envelope.is_from_leader(raft.term())
             && knows_term
@@ -284,7 +276,7 @@ impl Protocol {
         }
     }
 
-    pub(super) fn stop_for_good(&mut self, noticed_by: NodeId, raft: &mut Raft) {
+    fn stop_for_good(&mut self, noticed_by: NodeId, raft: &mut Raft) {
         (self.memory.is_diverged, self.is_save_due) = (true, true);
         // The member must not lead while the stop is being saved.
         raft.raise_doubt(Some(Doubt::Votes));

@@ -13,6 +13,7 @@ use crate::ids::NodeId;
 use crate::raft::{Body, Message, Raft};
 use crate::repair::envelope::{Content, Hello, Note, Recall, Stamp};
 use crate::repair::memory::{Incarnation, Peer};
+use crate::repair::outline::Outline;
 use crate::repair::{Doubt, Envelope, RepairEvent};
 use crate::rule::rule;
 
@@ -57,7 +58,7 @@ impl Protocol {
     /// The members that a peer names. They may have joined after a copy of this disk was made.
     fn named_witnesses<'a>(&self, envelope: &'a Envelope) -> &'a [NodeId] {
         if self.may_wait() && rule!(NamedMembersAreAwaited) {
-            envelope.others()
+            &envelope.outline.others
         } else {
             &[]
         }
@@ -83,20 +84,14 @@ impl Protocol {
 
     /// Whether the envelope's content counts. Any other only takes part in a handshake.
     pub fn accepts(&self, envelope: &Envelope, raft: &Raft) -> bool {
-        match &envelope.stamp {
-            _ if !self.is_of_own_history(envelope, raft) => false,
-            Some(stamp) => {
-                let takes_any = || {
-                    !rule!(EarlierIncarnationsAreIgnored)
-                        && envelope.message().is_some()
-                        && self.is_confirmed(envelope.from)
-                };
-                (self.is_in_session(envelope.from, stamp) || takes_any())
-                    && !self.awaits_witness(envelope, raft)
-            }
-            // An older leader would count the answers of a member that has forgotten its votes.
-            None => raft.doubt() != Some(Doubt::Votes),
-        }
+        let takes_any = || {
+            !rule!(EarlierIncarnationsAreIgnored)
+                && envelope.message().is_some()
+                && self.is_confirmed(envelope.from)
+        };
+        self.is_of_own_history(envelope, raft)
+            && (self.is_in_session(envelope.from, &envelope.stamp) || takes_any())
+            && !self.awaits_witness(envelope, raft)
     }
 
     /// Returns the message that the core is to take, if there is one.
@@ -107,18 +102,9 @@ impl Protocol {
         }
         // The core keeps the terms for the install, if it takes this piece as the last one.
         if envelope.snapshot_end().is_some() && !cx.raft.is_storing_piece() {
-            let history = envelope
-                .outline
-                .0
-                .as_ref()
-                .map(|it| it.history.starts.clone());
-            cx.raft.offered_terms = history.unwrap_or_default();
+            cx.raft.offered_terms = envelope.outline.history.starts.clone();
         }
-        let Some(stamp) = envelope.stamp else {
-            self.join_leader_without_repair(&envelope, cx);
-            let is_accepted = self.accepts(&envelope, cx.raft);
-            return Ok(envelope.into_message().filter(|_| is_accepted));
-        };
+        let stamp = envelope.stamp;
         // A peer that lags names fewer, so the names must outlast this message.
         for id in self.named_witnesses(&envelope) {
             self.sessions.entry(*id).or_default();
@@ -128,10 +114,7 @@ impl Protocol {
             _ => None,
         };
         if let Some(hello) = &hello {
-            self.compare(&envelope, hello, cx);
-            if self.memory.is_diverged {
-                return Ok(None);
-            }
+            self.compare(from, hello, cx);
             self.admit(from, hello, &stamp, cx);
         }
         let is_in_session = self.is_in_session(from, &stamp);
@@ -163,7 +146,7 @@ impl Protocol {
     }
 
     /// Compares what a peer remembers of this member with its disk.
-    fn compare(&mut self, envelope: &Envelope, hello: &Hello, cx: &mut Context<'_>) {
+    fn compare(&mut self, witness: NodeId, hello: &Hello, cx: &mut Context<'_>) {
         let is_alone = cx.raft.membership().voters == [self.memory.id];
         let own_log = is_alone.then_some(&cx.raft.history);
         let has_forgotten = |it: Peer| self.memory.has_forgotten(&it, self.at_open, own_log);
@@ -174,22 +157,17 @@ impl Protocol {
         // One repair makes up for all earlier incarnations.
         if self.recall == Recall::Kept {
             defensive!("peer-remembers-forgotten-promise");
-            self.lose_votes(envelope, cx);
+            self.lose_votes(witness, cx.raft);
         } else if self.seems_new && !self.memory.nonces.contains(&remembered.incarnation.nonce) {
-            self.report_witness(envelope.from);
+            self.report_witness(witness);
         }
     }
 
     /// A peer has shown that this disk has gone back in time.
-    fn lose_votes(&mut self, envelope: &Envelope, cx: &mut Context<'_>) {
-        let raft = &mut *cx.raft;
-        if envelope.outline.0.is_none() && raft.may_have_led_alone() {
-            defensive!("lone-voter-has-forgotten");
-            return self.stop_for_good(envelope.from, raft);
-        }
+    fn lose_votes(&mut self, witness: NodeId, raft: &mut Raft) {
         (self.recall, self.has_clearance, self.is_repairing) = (Recall::Lost, false, true);
         raft.raise_doubt(Some(Doubt::Votes));
-        self.report_witness(envelope.from);
+        self.report_witness(witness);
     }
 
     fn report_witness(&mut self, witness: NodeId) {
@@ -380,11 +358,11 @@ impl Protocol {
         let mut envelope = Envelope {
             from: self.memory.id,
             to,
-            stamp: Some(stamp),
+            stamp,
             content,
-            outline: Default::default(),
+            outline: Outline::default(),
         };
-        envelope.outline.0 = Some(self.outline_for(&envelope, raft));
+        envelope.outline = self.outline_for(&envelope, raft);
         self.outputs.envelopes.push(envelope);
     }
 }

@@ -153,7 +153,7 @@ impl Protocol {
             doubt.map(|doubt| RepairEvent::InDoubt { doubt, noticed_by })
         };
         protocol.outputs.events.extend(event);
-        protocol.finish_upgrade(cx.raft);
+        cx.raft.link_terms(protocol.memory.incarnation().nonce);
         protocol.tick_sessions(cx);
         protocol.assert_invariants(cx);
         Ok(protocol)
@@ -189,7 +189,6 @@ impl Protocol {
         }
         if self.ticks.is_multiple_of(self.timeout_ticks) {
             self.is_save_due = true;
-            self.finish_upgrade(cx.raft);
             self.review_terms_aside(cx);
         }
         self.tick_gather(cx)?;
@@ -276,17 +275,6 @@ impl Protocol {
             ids.extend(self.memory.peers.keys());
         }
         ids
-    }
-
-    /// Uses the new format once every member has it, and so none will go back to an older version.
-    fn finish_upgrade(&mut self, raft: &mut Raft) {
-        let has_met = |id: &NodeId| self.memory.peers.contains_key(id);
-        let has_met_all =
-            !raft.membership().voters.is_empty() && self.peers(raft).iter().all(has_met);
-        self.memory.is_upgrading &= !has_met_all;
-        if !self.memory.is_upgrading {
-            raft.link_terms(self.memory.incarnation().nonce);
-        }
     }
 
     fn take_note(&mut self, from: NodeId, note: Note, cx: &mut Context<'_>) -> Result<()> {

@@ -8,7 +8,7 @@ mod system;
 use std::io;
 use std::net::SocketAddr;
 
-use afterimage_engine::__private::LaterRule;
+use afterimage_engine::rule::Rule;
 
 #[cfg(madsim)]
 pub use self::simulated::{is_unanswered, resolve};
@@ -20,9 +20,8 @@ type Found = Result<Vec<SocketAddr>, String>;
 
 /// A resolver that is down must not part servers whose addresses have not changed.
 fn remember(last: &mut Option<Found>, found: Found) {
-    let keeps_last = found.is_err()
-        && matches!(last, Some(Ok(_)))
-        && LaterRule::FailedLookupsKeepTheAnswer.is_kept();
+    let keeps_last =
+        found.is_err() && matches!(last, Some(Ok(_))) && Rule::FailedLookupsKeepTheAnswer.is_kept();
     if !keeps_last {
         *last = Some(found);
     }

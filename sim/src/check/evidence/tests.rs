@@ -92,13 +92,12 @@ impl Run {
 
 fn envelope(from: u64, to: u64, term: u64, body: Body) -> Envelope {
     let (from, to, term) = (NodeId(from), NodeId(to), Term(term));
-    Message {
+    afterimage_testing::Peers::default().envelope(Message {
         from,
         to,
         term,
         body,
-    }
-    .into()
+    })
 }
 
 fn vote(term: u64, index: u64) -> Body {

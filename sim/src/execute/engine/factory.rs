@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::rc::Rc;
 
-use afterimage_engine::__private::ServerPreset;
 use afterimage_engine::node::session::Limits;
-use afterimage_engine::node::{NodeBuilder, NodeConfig};
+use afterimage_engine::node::{Node, NodeBuilder};
 use afterimage_engine::repair::RepairOptions;
 use afterimage_engine::{Membership, NodeId, raft};
 
@@ -16,10 +15,10 @@ use super::detached::Detached;
 use super::fitness::Fitness;
 use super::machine::{MachineTime, TimedKv};
 use super::server_calls::ServerCalls;
-use super::{DIR, Engine, recover, store_options};
+use super::{DIR, Engine, store_options};
 use crate::model::member::erased::{AnyMember, MemberFactory, Recovery};
 use crate::model::member::{Contents, Error, Start};
-use crate::model::plan::{NodeKind, NodeSetup};
+use crate::model::plan::{Cluster, NodeSetup};
 
 /// What all processes of one run share.
 #[derive(Clone)]
@@ -47,13 +46,14 @@ impl EngineFactory {
         let setup = self.setup;
         let machine = TimedKv::new(&setup, self.machine_time);
         let may_found = !self.not_founding.borrow().contains(&start.id);
-        let server_calls = (setup.server_calls && setup.is_server())
+        let server_calls = (setup.server_calls && !setup.plain)
             .then(|| ServerCalls::new(&start, self.has_stepped_down.clone()));
-        let (node, _report) = builder(config(&start, &setup), setup)
+        let (mut node, _report) = builder(start.id, &start.members, &start.cluster, setup)
             .may_found(may_found)
             .open(start.host, Path::new(DIR), machine.clone())
             .await?;
-        let mut engine = Engine {
+        let contents = read_back(&mut node).await?;
+        Ok(Engine {
             detached: setup
                 .detached
                 .then(|| Detached::new(&node, self.has_stepped_down)),
@@ -66,13 +66,9 @@ impl EngineFactory {
             install_loan: None,
             read_loan: None,
             checkpoints: Checkpoints::new(start.id, setup, self.checkpoints),
-            contents: None,
+            contents,
             closing: None,
-        };
-        if setup.repairs() {
-            engine.read_back().await?;
-        }
-        Ok(engine)
+        })
     }
 }
 
@@ -87,18 +83,12 @@ impl MemberFactory for EngineFactory {
     }
 
     fn recover(&self, start: Start) -> Recovery<Contents> {
-        if !self.setup.repairs() {
-            return Box::pin(recover(
-                start.host,
-                store_options(&start.cluster, &self.setup.limits),
-            ));
-        }
         let (opening, time) = (self.clone().open_node(start), self.machine_time.clone());
         Box::pin(async move {
             let contents = opening.await?.contents;
             // No time passes on a copy of the disk.
             time.take_us();
-            Ok(contents.expect("the open has read them"))
+            Ok(contents)
         })
     }
 
@@ -116,7 +106,32 @@ impl MemberFactory for EngineFactory {
     }
 }
 
-pub(super) fn preset(setup: NodeSetup) -> ServerPreset {
+/// The checkers need all that the store has. Damage found this way is met as any other.
+async fn read_back(node: &mut Node<TimedKv>) -> Result<Contents, Error> {
+    let contents = Contents::read_unless_damaged(node.store());
+    if let Err(error) = &contents
+        && error.is_damage()
+    {
+        node.prepare_repair(error, None).await?;
+    }
+    Ok(contents?)
+}
+
+/// `members` is empty for a node that joins later: it learns them from a leader.
+pub(super) fn builder(
+    id: NodeId,
+    members: &[NodeId],
+    cluster: &Cluster,
+    setup: NodeSetup,
+) -> NodeBuilder {
+    let config = raft::Config {
+        id,
+        membership: Membership::of(members.iter().copied()),
+        election_ticks: cluster.election_ticks,
+        heartbeat_ticks: cluster.heartbeat_ticks,
+        append_bytes_max: cluster.append_bytes_max as usize,
+        inflight_max: cluster.inflight_max as usize,
+    };
     let mut repair = RepairOptions::default();
     let or = |limit: Option<u32>, default| limit.map_or(default, u64::from);
     repair.scrub_bytes_per_tick = or(
@@ -124,49 +139,20 @@ pub(super) fn preset(setup: NodeSetup) -> ServerPreset {
         repair.scrub_bytes_per_tick,
     );
     repair.aside_bytes_max = or(setup.limits.aside_bytes_max, repair.aside_bytes_max);
-    ServerPreset {
-        backlog_max: setup.backlog_max,
-        snapshot_bytes: setup.snapshot_bytes,
-        repair,
-        lends_reads: setup.lends_reads,
-        session_limits: Limits {
+    let mut builder = NodeBuilder::new(config)
+        .store(store_options(cluster, &setup.limits))
+        .snapshot_every(cluster.snapshot_every)
+        .follow_space(setup.snapshot_bytes)
+        .repair_itself(repair)
+        .session_limits(Limits {
             clients_max: setup.sessions_max as usize,
             ..Limits::DEFAULT
-        },
-    }
-}
-
-fn builder(config: NodeConfig, setup: NodeSetup) -> NodeBuilder {
-    if setup.is_server() {
-        return preset(setup).builder(config);
-    }
-    // Plain nodes, and those of older plans. They get no further switch.
-    let mut builder = NodeBuilder::new(config);
+        });
     if !setup.plain {
-        builder = builder.keep_serving().follow_space(setup.snapshot_bytes);
-    }
-    if setup.kind != NodeKind::Server && setup.backlog_max > 0 {
         builder = builder.lend_machine(setup.backlog_max);
     }
-    if setup.repairs() {
-        builder = builder.repair_itself(RepairOptions::default());
+    if setup.lends_reads() {
+        builder = builder.lend_reads();
     }
     builder
-}
-
-fn config(start: &Start, setup: &NodeSetup) -> NodeConfig {
-    let cluster = &start.cluster;
-    NodeConfig {
-        raft: raft::Config {
-            id: start.id,
-            // Empty for a node that joins later: it learns the members from a leader.
-            membership: Membership::of(start.members.clone()),
-            election_ticks: cluster.election_ticks,
-            heartbeat_ticks: cluster.heartbeat_ticks,
-            append_bytes_max: cluster.append_bytes_max as usize,
-            inflight_max: cluster.inflight_max as usize,
-        },
-        store: store_options(cluster, &setup.limits),
-        snapshot_every: cluster.snapshot_every,
-    }
 }

@@ -115,7 +115,6 @@ impl Wire for Message {
     }
 }
 
-/// Without an attachment, it is the same as its message to the trace and the digest.
 impl Wire for Envelope {
     fn kind(&self) -> &'static str {
         self.name()
@@ -135,10 +134,7 @@ impl Wire for Envelope {
     }
 
     fn digest(&self, mut digest: &mut dyn Hasher) {
-        match (self.message(), self.incarnations()) {
-            (Some(message), None) => message.digest(digest),
-            _ => self.hash(&mut digest),
-        }
+        self.hash(&mut digest);
     }
 
     fn show(&self, f: &mut dyn Write) -> fmt::Result {
@@ -161,11 +157,10 @@ pub(super) fn check_encoding(sent: &Envelope) {
     {
         return;
     }
-    let (message, history) = (sent.clone().into_message(), sent.history());
-    let decoded = Envelope::from_parts(sent.sender(), sent.receiver(), message, &sent.attachment())
-        .and_then(|it| it.with_history(&history));
+    let (from, to, message) = (sent.sender(), sent.receiver(), sent.message().cloned());
+    let decoded = Envelope::from_parts(from, to, message, &sent.attachment(), &sent.history());
     assert!(
-        decoded.is_some_and(|it| it == *sent && it.history() == history),
+        decoded.as_ref() == Some(sent),
         "its message `{sent}` changes when it is encoded and decoded"
     );
 }

@@ -74,8 +74,8 @@ pub struct Engine {
     detached: Option<Detached>,
     server_calls: Option<ServerCalls>,
     checkpoints: Checkpoints,
-    /// What the open has read back, on a node that repairs itself.
-    contents: Option<Contents>,
+    /// What the open has read back.
+    contents: Contents,
     /// The node has met this damage, and ends with it once the job is done.
     closing: Option<(Job<afterimage_engine::Result<()>>, afterimage_engine::Error)>,
 }
@@ -111,25 +111,11 @@ impl Engine {
     }
 
     pub(crate) fn refuses(&self, envelope: &Envelope) -> bool {
-        self.closing.is_none() && matches!(self.node.check_envelope(envelope), Ok(Err(_)))
+        self.closing.is_none() && matches!(self.node.check_message(envelope), Ok(Err(_)))
     }
 
     pub(crate) fn knows_sender(&self, envelope: &Envelope) -> bool {
         self.closing.is_none() && self.node.knows_sender(envelope)
-    }
-
-    /// The checkers need all that the store has. Damage found this way is met as any other.
-    async fn read_back(&mut self) -> Result<(), Error> {
-        match Contents::read_unless_damaged(self.node.store()) {
-            Ok(contents) => self.contents = Some(contents),
-            Err(error) => {
-                if error.is_damage() {
-                    self.node.prepare_repair(&error, None).await?;
-                }
-                return Err(error.into());
-            }
-        }
-        Ok(())
     }
 
     /// Ends a call. `None`: the node has met damage, and is closing.
@@ -139,7 +125,7 @@ impl Engine {
         out: &mut AnyOut,
     ) -> Result<Option<T>, Error> {
         let value = match result {
-            Err(error) if error.is_damage() && self.contents.is_some() => {
+            Err(error) if error.is_damage() => {
                 let loan = self.loan.take().map(|(loan, _)| loan);
                 (self.install_loan, self.read_loan, self.detached) = (None, None, None);
                 self.closing = Some((self.node.prepare_repair(&error, loan), error));
@@ -167,7 +153,7 @@ impl Engine {
         if let Some(host) = &mut self.detached {
             host.tick(&mut self.node)?;
         }
-        if self.loan.is_some() && self.setup.lends_reads {
+        if self.loan.is_some() && self.setup.lends_reads() {
             self.fitness.tick(&mut self.node)?;
         }
         Ok(())
@@ -247,31 +233,25 @@ impl Engine {
 
     /// The server would drop a message that the node refuses. Here no peer sends a bad one.
     fn check_and_handle(&mut self, envelope: Envelope) -> afterimage_engine::Result<()> {
-        if let Err(why) = self.node.check_envelope(&envelope)? {
+        if let Err(why) = self.node.check_message(&envelope)? {
             let (name, from) = (envelope.name(), envelope.sender());
             panic!("it refuses the {name} of n{from}: {why}");
         }
         if self.server_calls.is_some() {
             ServerCalls::check_received(&self.node, &envelope);
         }
-        self.node.handle_envelope(envelope)
+        self.node.handle(node::Input::Message(envelope))
     }
 
     fn pass_on_outputs(&mut self, out: &mut AnyOut) {
-        for envelope in self.node.drain_envelopes() {
-            message::check_encoding(&envelope);
-            if let Some(calls) = &mut self.server_calls {
-                calls.check_sent(&envelope);
-            }
-            out.send(envelope.receiver(), Arc::new(envelope));
-        }
-        if let Some(calls) = &mut self.server_calls {
-            calls.end_call();
-        }
-        for output in self.node.drain_outputs() {
+        for output in self.node.outputs() {
             match output {
-                node::Output::Send(message) => {
-                    out.send(message.to, Arc::new(Envelope::from(message)));
+                node::Output::Send(envelope) => {
+                    message::check_encoding(&envelope);
+                    if let Some(calls) = &mut self.server_calls {
+                        calls.check_sent(&envelope);
+                    }
+                    out.send(envelope.receiver(), Arc::new(envelope));
                 }
                 node::Output::Reply {
                     client: LOCAL_CLIENT,
@@ -289,6 +269,9 @@ impl Engine {
                 } => out.reply(client, sequence, reply),
             }
         }
+        if let Some(calls) = &mut self.server_calls {
+            calls.end_call();
+        }
     }
 }
 
@@ -298,10 +281,7 @@ impl AnyMember for Engine {
             _ if self.closing.is_some() => Ok(()),
             Input::Request(request) if self.setup.detached => self.node.handle_requests([request]),
             Input::Tick => self.tick(),
-            Input::Message { message, .. } if self.setup.is_server() => {
-                self.check_and_handle(message)
-            }
-            Input::Message { message, .. } => self.node.handle_envelope(message),
+            Input::Message { message, .. } => self.check_and_handle(message),
             Input::Request(request) => self.node.handle(node::Input::Request(request)),
         };
         self.finish(handled, out).map(drop)
@@ -358,7 +338,7 @@ impl AnyMember for Engine {
         let step = match Task::ALL.get(task) {
             _ if self.closing.is_some() && task == 0 => return self.step_closing(),
             _ if self.closing.is_some() => Ok(Step::Idle),
-            Some(Task::Install) if self.setup.is_server() => self.step_install(),
+            Some(Task::Install) if !self.setup.plain => self.step_install(),
             Some(Task::Writer) if let Some(host) = &mut self.detached => {
                 host.step_writer(&mut self.node)
             }
@@ -380,16 +360,12 @@ impl AnyMember for Engine {
     }
 
     fn contents(&self) -> Result<Option<Contents>, Error> {
-        match &self.contents {
-            Some(contents) => Ok(Some(contents.clone())),
-            None => Ok(Some(Contents::read(self.node.store())?)),
-        }
+        Ok(Some(self.contents.clone()))
     }
 
     fn operate(&mut self, ask: Operate, out: &mut AnyOut) -> Result<Option<Answer>, Error> {
         // `Refused` has no variant for this. Without an answer, the operator asks again.
         if let Operate::Change(Change::Remove(id)) = ask
-            && !self.setup.plain
             && self.node.check_removal(id).is_err()
         {
             return Ok(None);

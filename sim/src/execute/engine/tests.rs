@@ -3,13 +3,12 @@
 use crate::compat::modules::run::{Detail, RunOptions};
 use crate::execute::Runner;
 use crate::model::Plan;
-use crate::model::mutants::find;
 use crate::model::verdict::Verdict;
 
 /// The lines of a run that passes, without their times and the numbers of file operations.
-fn trace(text: &str, bug: Option<&str>) -> Vec<String> {
+fn trace(text: &str) -> Vec<String> {
     let plan: Plan = text.parse().unwrap();
-    let options = RunOptions::with_mutant(bug.map(|name| find(name).unwrap()));
+    let options = RunOptions::default();
     let runner = Runner::new(None);
     let report = runner.run_with(&plan, options.traced(Detail::Story));
     assert_eq!(report.verdict, Verdict::Pass, "{:?}", report.violation);
@@ -25,21 +24,15 @@ fn has(trace: &[String], text: &str) -> bool {
 }
 
 #[test]
-fn only_older_plans_change_their_nodes_for_a_bug_or_a_story() {
-    for (start, bug, repairs) in [
-        ("plan 1\nscenario raft-3", None, true),
-        ("plan 1\nscenario raft-3", Some("identity-reused"), false),
-        ("plan 2\nscenario figure-8", None, false),
-        ("plan 3\nscenario raft-3", Some("identity-reused"), true),
-        ("plan 3\nscenario figure-8", None, true),
-        ("plan 3\nscenario raft-3\nnode plain", None, false),
+fn the_nodes_of_each_plan_repair_themselves() {
+    for start in [
+        "plan 1\nscenario raft-3",
+        "plan 2\nscenario figure-8",
+        "plan 3\nscenario raft-3\nnode plain",
+        "plan 4\nscenario raft-3",
     ] {
         let text = format!("{start}\ncluster duration_ms=500\ns1 @400 kill n1 down=0");
-        assert_eq!(
-            has(&trace(&text, bug), " hello"),
-            repairs,
-            "{start} {bug:?}"
-        );
+        assert!(has(&trace(&text), " hello"), "{start}");
     }
 }
 
@@ -51,7 +44,7 @@ fn a_state_machine_goes_on_from_its_checkpoint_unless_the_log_is_gone() {
             "plan 3\nscenario raft-3\ncluster duration_ms=2000 snapshot_every=9999\n\
              node checkpoint_every=5\ns1 @1000 {step}"
         );
-        has(&trace(&text, None), "n2 restored")
+        has(&trace(&text), "n2 restored")
     };
     assert!(resumes("kill n2"));
     assert!(!resumes("wipe n2"));
@@ -65,7 +58,7 @@ fn a_node_remembers_only_so_many_clients() {
              workload clients=4 keys=1 value_bytes_max=0 reads=0/1\n\
              node sessions_max={sessions_max}\ns1 @700 kill leader down=500"
         );
-        let trace = trace(&text, None);
+        let trace = trace(&text);
         let data = "n1 write snapshot.tmp @1024+";
         let bytes = trace
             .iter()
@@ -77,37 +70,41 @@ fn a_node_remembers_only_so_many_clients() {
     assert_eq!(snapshot_bytes(4) - snapshot_bytes(1), 3 * (4 * 8 + 8));
 }
 
-/// A test of the server compares its own settings with the same default.
+/// A test of the server compares its own settings with the same builder.
 #[test]
 fn a_new_plan_runs_the_node_of_the_server() {
-    use afterimage_engine::__private::ServerPreset;
+    use afterimage_engine::node::NodeBuilder;
+    use afterimage_engine::{NodeId, raft};
 
-    use super::factory::preset;
     use crate::generate::plan_of_seed;
 
-    let server = ServerPreset::default();
-    let written: Plan = "plan 4\nscenario raft-3".parse().unwrap();
-    assert_eq!(format!("{:?}", preset(written.node)), format!("{server:?}"));
-    let (mut inline, mut all) = (0, 0);
-    for scenario in crate::compat::modules::run::SCENARIOS
-        .iter()
-        .filter(|it| it.name != "search")
-    {
-        let plans = (0..20).map(|seed| plan_of_seed(scenario.name, seed, false).unwrap());
-        for plan in plans.filter(|it| !it.is_for_a_store() && !it.node.plain) {
-            assert!(plan.node.is_server(), "{plan}");
-            // A seed draws these fields, and must leave the rest alone.
-            let mut drawn = preset(plan.node);
-            (drawn.backlog_max, drawn.snapshot_bytes) = (server.backlog_max, server.snapshot_bytes);
-            drawn.session_limits.clients_max = server.session_limits.clients_max;
-            drawn.repair.scrub_bytes_per_tick = server.repair.scrub_bytes_per_tick;
-            drawn.repair.aside_bytes_max = server.repair.aside_bytes_max;
-            drawn.lends_reads = server.lends_reads;
-            assert_eq!(format!("{drawn:?}"), format!("{server:?}"), "{plan}");
-            all += 1;
-            inline += u32::from(preset(plan.node).lends_reads != server.lends_reads);
-        }
-    }
-    // Only a few nodes read as a `Node` does by default.
-    assert!((1..all / 10).contains(&inline), "{inline} of {all}");
+    let plan: Plan = "plan 4\nscenario raft-3".parse().unwrap();
+    let (cluster, id) = (&plan.cluster, NodeId(1));
+    let config = raft::Config {
+        election_ticks: cluster.election_ticks,
+        heartbeat_ticks: cluster.heartbeat_ticks,
+        append_bytes_max: cluster.append_bytes_max as usize,
+        inflight_max: cluster.inflight_max as usize,
+        ..raft::Config::default()
+    };
+    let server = NodeBuilder::new(config)
+        .store(super::store_options(cluster, &plan.node.limits))
+        .snapshot_every(cluster.snapshot_every)
+        .lend_machine(NodeBuilder::BACKLOG_MAX)
+        .lend_reads();
+    let simulated = super::factory::builder(id, &[id], cluster, plan.node);
+    assert_eq!(format!("{simulated:?}"), format!("{server:?}"));
+
+    let scenarios = crate::compat::modules::run::SCENARIOS.iter();
+    let plans = scenarios
+        .filter(|scenario| scenario.name != "search")
+        .flat_map(|scenario| (0..20).map(|seed| plan_of_seed(scenario.name, seed, false).unwrap()))
+        .filter(|plan| !plan.is_for_a_store());
+    let (lending, others): (Vec<_>, Vec<_>) = plans.partition(|plan| plan.node.lends_reads());
+    // Only a few hosts lend less than the server does.
+    assert!(
+        (1..lending.len() / 10).contains(&others.len()),
+        "{}",
+        others.len()
+    );
 }

@@ -187,7 +187,7 @@ impl ProtocolRun {
         // The whole node waits for a state machine that it has not lent, and while it reads the
         // entries for one that it lends.
         let (disk_us, blocked_us) = match (ran, used_disk) {
-            (Some(MACHINE_TASK), true) if self.setup.lends_reads => (disk_us, 0),
+            (Some(MACHINE_TASK), true) if self.setup.lends_reads() => (disk_us, 0),
             (Some(MACHINE_TASK), true) => (disk_us, disk_us),
             (Some(MACHINE_TASK), false) => (WAKE_US, 0),
             _ => (disk_us, machine_us),
@@ -274,9 +274,7 @@ impl ProtocolRun {
 
     fn record_events(&mut self, node: NodeId) {
         let mut events = mem::take(&mut self.events);
-        let has_decided = events
-            .iter()
-            .any(|event| matches!(event, Event::Decided { .. }));
+        let has_repairs = events.iter().any(|event| matches!(event, Event::Repair(_)));
         for event in events.drain(..) {
             // Arms or disarms a planned power cut that aims at a phase, such as a segment roll.
             self.watch_phase(node, &event);
@@ -289,7 +287,7 @@ impl ProtocolRun {
             self.record(Some(node), TraceEvent::Engine(event));
         }
         self.events = events;
-        if has_decided {
+        if has_repairs {
             self.observe_forks(node);
         }
     }

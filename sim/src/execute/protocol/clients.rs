@@ -179,7 +179,7 @@ impl ProtocolRun {
     /// A step that holds copies of all messages to a member also holds those of its clients' puts.
     /// Only a member that keeps the client's contract has to recognise them.
     fn copy_put(&mut self, index: usize, node: NodeId, request: &Request) {
-        if (self.setup.is_server() || self.protocol.keeps_client_contract)
+        if (!self.protocol.is_foreign || self.protocol.keeps_client_contract)
             && let Some(held_us) = self.copies_held_for(node)
             && self.may_repeat_puts()
             && let Some(Operation::Put { .. }) = Operation::of(request)
@@ -228,7 +228,7 @@ impl ProtocolRun {
     /// Members that remember too few clients may apply a repeated command again.
     fn may_repeat_puts(&self) -> bool {
         let writers = self.world.plan.workload.clients + LAST_WRITERS;
-        self.protocol.deduplicates && !(self.setup.is_server() && self.setup.sessions_max < writers)
+        self.protocol.deduplicates && self.setup.sessions_max >= writers
     }
 
     fn retry(&mut self, index: usize) {

@@ -50,7 +50,7 @@ use crate::execute::states::Watch;
 use crate::execute::world::{self, Filter, Link, Members, SimEvent, Stop, Traits, Woken, World};
 use crate::model::member::erased::{AnyInvariant, AnyOut, MemberFactory};
 use crate::model::memory::{RunMemory, TraceSink};
-use crate::model::plan::{Heal, Naming, NodeKind, NodeSetup, timeout_us};
+use crate::model::plan::{Heal, Naming, NodeSetup, timeout_us};
 use crate::model::protocol::Protocol;
 use crate::model::run_options::RunOptions;
 use crate::model::step_note::StepNote;
@@ -139,11 +139,10 @@ pub(crate) fn run_cluster(
     let (setup, deadline_us) = if protocol.is_foreign {
         (NodeSetup::default(), deadline_us)
     } else {
-        let setup = plan.node.for_run(&plan.scenario, options.mutant);
         // `--unbounded` heals nobody, and checks safety alone.
-        let must_serve = !setup.plain && plan.cluster.heal != Heal::Nobody;
+        let must_serve = plan.cluster.heal != Heal::Nobody;
         (
-            setup,
+            plan.node,
             must_serve.then(|| DEADLINE_TIMEOUTS * timeout_us(plan)),
         )
     };
@@ -164,7 +163,7 @@ pub(crate) fn run_cluster(
     if protocol.is_foreign {
         return run(false, sink);
     }
-    run(true, sink).or_harm(setup.kind != NodeKind::Server, || {
+    run(true, sink).or_harm(|| {
         // The second run counts only if it fails, so its text must not reach the sink before that.
         let discard: TraceSink = std::sync::Arc::new(|_, _| {});
         let harm = run(false, sink.and(Some(&discard)));
@@ -369,7 +368,7 @@ impl ProtocolRun {
             checkers.check_evidence();
             checkers.check_damage_causes();
         }
-        if !protocol.is_foreign && setup.repairs() {
+        if !protocol.is_foreign {
             checkers.check_repair(RepairCheck::new(plan.cluster.election_ticks.into()));
         }
         let traits = Traits {
@@ -447,7 +446,6 @@ impl ProtocolRun {
         let checkers = self.world.recorder.checkers();
         let skipped = [
             ("availability", checkers.availability().is_none()),
-            ("repair", checkers.repair().is_none()),
             ("convergence", self.world.plan.cluster.heal == Heal::Nobody),
         ];
         let unchecked = skipped

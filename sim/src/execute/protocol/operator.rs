@@ -19,16 +19,13 @@ use crate::check::available::Condition;
 use crate::execute::world::{self, Duty, Members, ProcessState};
 use crate::model::Action;
 use crate::model::member::Operate;
-use crate::model::mutants::{OperatorBug, Plant};
-use crate::model::plan::{Ask, Loss};
+use crate::model::plan::Ask;
 use crate::model::step_note::StepNote::{self, Described, Done, Skipped};
 use crate::model::trace::TraceEvent;
 use crate::rng::hash;
 
 /// The time between two attempts.
 const RETRY_US: u64 = 40_000;
-/// The time until a node returns with an empty disk, under the planted bug `ReusesIdentity`.
-const REPLACED_US: u64 = 500_000;
 
 /// An [`Action::Ask`] that has begun.
 #[derive(Debug, Clone, Copy)]
@@ -233,30 +230,16 @@ impl ProtocolRun {
 
     /// Takes the node's disk away. The node must never come back under its id, because it has
     /// forgotten what it acknowledged and voted.
-    pub(super) fn lose_disk(&mut self, step_index: usize, node: NodeId) -> StepNote {
+    pub(super) fn lose_disk(&mut self, node: NodeId) -> StepNote {
         if self.world.machine(node).duty != Duty::Active {
             return Skipped(format!("n{node} does not run"));
         }
         if !self.may_lose(node) {
             return Skipped(format!("{TOO_FEW} without n{node}"));
         }
-        let plant = self.world.options.mutant.map(|mutant| mutant.plant);
-        let is_reused = matches!(plant, Some(Plant::Operator(OperatorBug::ReusesIdentity)));
-        if is_reused && self.setup.repairs() {
-            self.world.boot_in(node, REPLACED_US);
-            return self.lose_data(step_index, node, Loss::Wipe);
-        }
         world::end_process(self, node, TraceEvent::Killed);
         self.world.machine(node).duty = Duty::Retired;
         self.record(Some(node), TraceEvent::Fault { kind: DISK_LOST });
-        if is_reused {
-            let disk = self.world.plan.new_disk(node);
-            let machine = self.world.machine(node);
-            machine.duty = Duty::Active;
-            machine.disk = disk;
-            machine.recovery_crashes.clear();
-            self.world.boot_in(node, REPLACED_US);
-        }
         Done(format!("n{node}: its disk is gone"))
     }
 

@@ -29,7 +29,7 @@ const POWER_CUT_EVERY: u64 = 4;
 
 /// Whether a member refuses to run because its history has forked.
 pub(super) fn is_divergence(error: &Error) -> bool {
-    error.downcast_ref().is_some_and(EngineError::is_divergence)
+    matches!(error.downcast_ref(), Some(EngineError::Forked { .. }))
 }
 
 impl ProtocolRun {

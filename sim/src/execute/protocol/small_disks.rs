@@ -32,7 +32,7 @@ pub(super) struct SpaceNeed {
 impl ProtocolRun {
     /// Called before the members are healed: marks those that have to go on without more space.
     pub(super) fn keep_disks_full(&mut self) {
-        if !self.setup.stays_full || !self.setup.is_server() {
+        if !self.setup.stays_full {
             return;
         }
         self.compare_full_logs();

@@ -42,7 +42,7 @@ impl ProtocolRun {
                 self.lose_data(step_index, node, loss)
             }
             Action::Ask { ask, .. } => self.begin_ask(step_index, ask, node),
-            Action::LoseDisk { .. } => self.lose_disk(step_index, node),
+            Action::LoseDisk { .. } => self.lose_disk(node),
             _ => return None,
         })
     }

@@ -67,7 +67,7 @@ impl ProtocolRun {
     /// The last phase of a run: a cluster that has converged stays idle until each member keeps only
     /// what its options allow. Returns whether that is so. `idle_us`: the least time for which it has been idle.
     pub(super) fn is_at_rest(&mut self, idle_us: u64) -> bool {
-        if !self.checks_causes || !self.setup.is_server() {
+        if !self.checks_causes {
             return true;
         }
         let found = self

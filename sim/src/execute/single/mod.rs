@@ -77,7 +77,7 @@ pub(crate) fn run_store(plan: &Plan, options: &RunOptions) -> Outcome {
         }
         single.report()
     };
-    run(true).or_harm(/* is_older */ false, || run(false))
+    run(true).or_harm(|| run(false))
 }
 
 pub(crate) fn store_options(plan: &Plan) -> Options {

@@ -80,6 +80,7 @@ fn decision(event: &Event, position: impl Fn(Index) -> String) -> Option<String>
         Event::Applied { entry } => format!("applies {}", EntryName::from(entry)),
         Event::Purged { first, .. } => format!("purges its log before entry {first}"),
         Event::Decided { what } => format!("reports: {}", short_all(what)),
+        Event::Repair(event) => format!("reports: {}", short_all(&event.to_string())),
         Event::PutOff { why } => format!("defers a task: {}", short_all(why)),
         Event::Stalled => "waits for disk space".to_owned(),
         Event::Voted { term, candidate } => format!("votes for n{candidate} in term {term}"),

@@ -22,6 +22,7 @@ fn recovery_notes(run: &History, node: NodeId) -> Vec<Note> {
     let open = run.events_of(node, booted_at..up_at.unwrap_or(run.failed_at));
     let decisions = open.pick(|event| match event {
         TraceEvent::Engine(Event::Decided { what }) => Some(short_all(what).to_string()),
+        TraceEvent::Engine(Event::Repair(event)) => Some(short_all(&event.to_string()).to_string()),
         _ => None,
     });
     let (events, texts): (Vec<EventIndex>, Vec<String>) = decisions.unzip();

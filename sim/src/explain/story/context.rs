@@ -133,8 +133,10 @@ fn reports(run: &History) -> Vec<Note> {
     run.events(0..run.failed_at)
         .rev()
         .filter(|(at, event)| {
-            matches!(event, TraceEvent::Engine(Event::Decided { .. }))
-                && is_running(*at) == Some(true)
+            matches!(
+                event,
+                TraceEvent::Engine(Event::Decided { .. } | Event::Repair(_))
+            ) && is_running(*at) == Some(true)
         })
         .filter_map(|(at, _)| action_note(run, at))
         .take(REPORTS_MAX)

@@ -3,15 +3,12 @@
 //!
 //! A bug that generated plans hardly ever reach has a scripted scenario.
 
-use afterimage_engine::__private::LaterRule;
 use afterimage_engine::rule::Rule;
 
-use super::{FsBug, MutantInfo, OperatorBug, Plant};
+use super::{FsBug, MutantInfo, Plant};
 
 pub(super) struct SeededBug {
     pub info: MutantInfo,
-    /// The released `Plant` has no variant for such a rule, and says `Member`.
-    pub later_rule: Option<LaterRule>,
     /// The rules whose violation counts as a catch.
     pub breaks: &'static [&'static str],
 }
@@ -19,17 +16,14 @@ pub(super) struct SeededBug {
 // An entry has the name, the scenario, its first seed that fails (0: none is known), how the bug is
 // seeded, the rules that it breaks, what is wrong, and any further fields of `MutantInfo`.
 macro_rules! seeded_bugs {
-    (@how Later($rule:path)) => { (Plant::Member, Some($rule)) };
-    (@how $kind:ident $how:tt) => { (Plant::$kind $how, None) };
     ($($name:literal in $scenario:literal by seed $seeds:literal: $kind:ident $how:tt,
         breaks $($rule:literal)or+, $what:literal $(, $field:ident: $value:expr)*;)*) => {
         pub(super) static SEEDED_BUGS: &[SeededBug] = &[$({
-            let (plant, later_rule) = seeded_bugs!(@how $kind $how);
             let usual = MutantInfo { source: "this engine", ..MutantInfo::of_member($name, $what) };
             let info = MutantInfo {
-                plant, scenario: $scenario, seeds: $seeds, $($field: $value,)* ..usual
+                plant: Plant::$kind $how, scenario: $scenario, seeds: $seeds, $($field: $value,)* ..usual
             };
-            SeededBug { info, later_rule, breaks: &[$($rule),+] }
+            SeededBug { info, breaks: &[$($rule),+] }
         }),*];
     };
 }
@@ -474,261 +468,260 @@ seeded_bugs! {
         "a removed leader keeps leading",
         source: "Raft thesis, 4.2.2",
         cause: "commit";
-    "identity-reused" in "swarm" by seed 23: Operator(OperatorBug::ReusesIdentity),
-        breaks "corruption-reported",
-        "a member that lost its disk comes back under its old name, empty",
-        source: "braft #292",
-        cause: "up";
+    "identity-reused" in "repair" by seed 1: Rule(Rule::EmptyDirectoriesAreDoubted),
+        breaks "loss-admitted",
+        "a member that lost its disk comes back under its old name, and takes itself for a new one",
+        source: "braft #292";
     "cleaner-ignores-readers" in "store" by seed 21: Rule(Rule::ReadersHoldTheCleanerBack),
         breaks "store-obeys" or "store-reads",
         "the cleaner removes what an open reader has yet to read",
         source: "Camunda #4103",
         cause: "purged first";
-    "applies-inside-the-node" in "serving" by seed 139: Later(LaterRule::MachinesRunOutsideTheNode),
+    "applies-inside-the-node" in "serving" by seed 139: Rule(Rule::MachinesRunOutsideTheNode),
         breaks "majority-serves",
         "heartbeats and votes wait while the state machine works";
-    "stalled-leader-stays" in "serving" by seed 1: Later(LaterRule::StalledLeadersHandOver),
+    "stalled-leader-stays" in "serving" by seed 1: Rule(Rule::StalledLeadersHandOver),
         breaks "majority-serves",
         "a leader whose disk is full or hangs goes on leading, and answers nobody";
-    "stuck-leader-stays" in "serving" by seed 57: Later(LaterRule::StuckLeadersStepDown),
+    "stuck-leader-stays" in "serving" by seed 57: Rule(Rule::StuckLeadersStepDown),
         breaks "majority-serves",
         "a leader whose entries reach no majority keeps the others from electing one";
-    "impatient-leader" in "serving" by seed 58: Later(LaterRule::LeadersWaitForThoseWhoCatchUp),
+    "impatient-leader" in "serving" by seed 58: Rule(Rule::LeadersWaitForThoseWhoCatchUp),
         breaks "majority-serves",
         "each leader steps down before the member that its majority needs has a snapshot";
-    "one-chunk-a-round-trip" in "serving" by seed 7: Later(LaterRule::PiecesFollowTheLink),
+    "one-chunk-a-round-trip" in "serving" by seed 7: Rule(Rule::PiecesFollowTheLink),
         breaks "member-catches-up",
         "a snapshot is sent one chunk per round trip, however long the link is";
-    "purged-during-transfer" in "serving" by seed 24: Later(LaterRule::LogsAreKeptForCatchingUp),
+    "purged-during-transfer" in "serving" by seed 24: Rule(Rule::LogsAreKeptForCatchingUp),
         breaks "member-catches-up",
         "the log after a snapshot is purged while a follower receives that snapshot";
-    "thin-link-flooded" in "serving" by seed 174: Later(LaterRule::AppendsFollowTheLink),
+    "thin-link-flooded" in "serving" by seed 174: Rule(Rule::AppendsFollowTheLink),
         breaks "member-catches-up",
         "more entries are sent than a thin link can queue, and then sent again";
-    "promotion-needs-no-lag" in "serving" by seed 4: Later(LaterRule::LearnersThatKeepUpArePromoted),
+    "promotion-needs-no-lag" in "serving" by seed 4: Rule(Rule::LearnersThatKeepUpArePromoted),
         breaks "learner-promoted",
         "a learner is promoted only at a moment when it has every committed entry";
-    "live-voter-removed" in "serving" by seed 13: Later(LaterRule::ChangesKeepAWorkingMajority),
+    "live-voter-removed" in "serving" by seed 13: Rule(Rule::ChangesKeepAWorkingMajority),
         breaks "change-keeps-majority",
         "a live voter is removed although the majority then needs a dead one";
-    "removed-never-told" in "serving" by seed 31: Later(LaterRule::RemovedMembersAreTold),
+    "removed-never-told" in "serving" by seed 31: Rule(Rule::RemovedMembersAreTold),
         breaks "member-catches-up",
         "a removed member never learns of its removal, and campaigns forever";
-    "snapshots-ignore-space" in "serving" by seed 6: Later(LaterRule::SnapshotsFollowFreeSpace),
+    "snapshots-ignore-space" in "serving" by seed 6: Rule(Rule::SnapshotsFollowFreeSpace),
         breaks "majority-serves",
         "the log fills the disk, and no snapshot is saved to purge it";
-    "trail-ignores-space" in "serving" by seed 2: Later(LaterRule::TrailsFollowFreeSpace),
+    "trail-ignores-space" in "serving" by seed 2: Rule(Rule::TrailsFollowFreeSpace),
         breaks "member-catches-up",
         "the entries that a snapshot covers are kept although the disk is full";
-    "full-log-never-commits" in "serving" by seed 86: Later(LaterRule::FullLogsCanCommit),
+    "full-log-never-commits" in "serving" by seed 86: Rule(Rule::FullLogsCanCommit),
         breaks "majority-serves",
         "after a restart on full disks, the new leader's first entry gets no space";
-    "term-waits-for-space" in "serving" by seed 16: Later(LaterRule::FullLogsCanVote),
+    "term-waits-for-space" in "serving" by seed 16: Rule(Rule::FullLogsCanVote),
         breaks "converges" or "majority-serves" or "member-catches-up" or "request-answered",
         "on a full disk, a new term or a vote waits behind entries that never get space";
-    "failed-reserve-given-up" in "store" by seed 2: Later(LaterRule::FailedReservesAreRestored),
+    "failed-reserve-given-up" in "store" by seed 2: Rule(Rule::FailedReservesAreRestored),
         breaks "store-obeys",
         "after one I/O error of the reserve, the log takes entries without it until the next open",
         cause: "append";
-    "damaged-tail-taken-for-torn" in "repair" by seed 66: Later(LaterRule::DamagedTailsAreNotTorn),
+    "damaged-tail-taken-for-torn" in "repair" by seed 66: Rule(Rule::DamagedTailsAreNotTorn),
         breaks "converges",
         "a flipped bit in the last batch is taken for a torn write, and the member votes without it";
-    "torn-tail-doubted" in "repair" by seed 12: Later(LaterRule::TornTailsCauseNoDoubt),
+    "torn-tail-doubted" in "repair" by seed 12: Rule(Rule::TornTailsCauseNoDoubt),
         breaks "doubt-explained",
         "an ordinary torn write puts its member in doubt";
-    "zeros-not-masked" in "repair" by seed 125: Later(LaterRule::SparseRecordsAreMasked),
+    "zeros-not-masked" in "repair" by seed 125: Rule(Rule::SparseRecordsAreMasked),
         breaks "loss-admitted",
         "a damaged command of zeros looks as if it had never been written";
-    "append-grows-the-file" in "repair" by seed 191: Later(LaterRule::MembersAppendIntoAllocatedSpace),
+    "append-grows-the-file" in "repair" by seed 191: Rule(Rule::MembersAppendIntoAllocatedSpace),
         breaks "doubt-explained",
         "after a power cut the end of the log has stale data, which looks like damage";
-    "damaged-entry-forgotten" in "repair" by seed 44: Later(LaterRule::DamagedEntriesKeepTheirIdentity),
+    "damaged-entry-forgotten" in "repair" by seed 44: Rule(Rule::DamagedEntriesKeepTheirIdentity),
         breaks "converges",
         "a damaged entry loses its index and term, so intact copies can't make up for it";
-    "damaged-file-deleted" in "repair" by seed 39: Later(LaterRule::DamagedFilesAreKept),
+    "damaged-file-deleted" in "repair" by seed 39: Rule(Rule::DamagedFilesAreKept),
         breaks "converges",
         "a damaged segment is deleted, with the only copies of its other entries";
-    "damaged-vote-ignored" in "repair" by seed 1: Later(LaterRule::LostVotesAreDoubted),
-        breaks "loss-admitted",
+    "damaged-vote-ignored" in "member-store" by seed 1: Rule(Rule::LostVotesAreDoubted),
+        breaks "bad-file-reported" or "loss-admitted",
         "a member with a damaged hard state goes on with an older one";
-    "end-of-log-forgotten" in "repair" by seed 19: Later(LaterRule::MembersRememberTheirEnd),
+    "end-of-log-forgotten" in "repair" by seed 19: Rule(Rule::MembersRememberTheirEnd),
         breaks "loss-admitted",
         "a member does not notice that it has lost the last entry of an earlier term";
-    "missing-segment-unnoticed" in "repair" by seed 1: Later(LaterRule::MembersRememberTheirLog),
+    "missing-segment-unnoticed" in "repair" by seed 1: Rule(Rule::MembersRememberTheirLog),
         breaks "loss-admitted",
         "a member does not notice that its last segment is gone";
-    "votes-by-shortened-log" in "repair" by seed 39: Later(LaterRule::LostEntriesStillCountInVotes),
+    "votes-by-shortened-log" in "repair" by seed 39: Rule(Rule::LostEntriesStillCountInVotes),
         breaks "doubt-limits-votes",
         "a member votes for a candidate that lacks the entries which it has lost";
-    "wiped-member-votes" in "repair" by seed 8: Later(LaterRule::ForgetfulMembersDoNotVote),
+    "wiped-member-votes" in "repair" by seed 8: Rule(Rule::ForgetfulMembersDoNotVote),
         breaks "doubt-limits-votes",
         "a member votes although it may have forgotten a vote";
-    "wiped-member-counted" in "repair" by seed 40: Later(LaterRule::ForgetfulMembersDoNotCount),
+    "wiped-member-counted" in "repair" by seed 40: Rule(Rule::ForgetfulMembersDoNotCount),
         breaks "doubt-limits-commits",
         "a leader commits with the word of a member that may have forgotten a vote";
-    "catching-up-restores-vote" in "repair" by seed 5: Later(LaterRule::VotesReturnAfterANewCommit),
+    "catching-up-restores-vote" in "repair" by seed 5: Rule(Rule::VotesReturnAfterANewCommit),
         breaks "doubt-lasts",
         "a wiped member counts again as soon as it has the leader's log";
-    "wipe-unnoticed" in "repair" by seed 30: Later(LaterRule::PeersRememberIncarnations),
+    "wipe-unnoticed" in "repair" by seed 30: Rule(Rule::PeersRememberIncarnations),
         breaks "witness-heeded",
         "a member with an empty directory is taken for one that starts late";
-    "rollback-unnoticed" in "repair" by seed 9: Later(LaterRule::PeersRememberPromises),
+    "rollback-unnoticed" in "repair" by seed 9: Rule(Rule::PeersRememberPromises),
         breaks "witness-heeded",
         "a member that went back in time since its last start is not noticed";
-    "repaired-again" in "missed-repair" by seed 1: Later(LaterRule::RepairedMembersStayRepaired),
+    "repaired-again" in "missed-repair" by seed 1: Rule(Rule::RepairedMembersStayRepaired),
         breaks "doubt-explained",
         "a peer that has missed a repair takes the member's vote away again";
-    "leader-trusts-old-progress" in "repair" by seed 14: Later(LaterRule::LeadersProbeRestartedMembers),
+    "leader-trusts-old-progress" in "repair" by seed 14: Rule(Rule::LeadersProbeRestartedMembers),
         breaks "lost-entries-resent",
         "a leader never sends the entries that a member has acknowledged and lost";
-    "only-leaders-repair" in "repair" by seed 9: Later(LaterRule::EntriesAreGatheredWithoutALeader),
+    "only-leaders-repair" in "repair" by seed 9: Rule(Rule::EntriesAreGatheredWithoutALeader),
         breaks "converges",
         "the cluster waits forever, although its members together have all entries";
-    "state-dropped-at-damage" in "repair" by seed 58: Later(LaterRule::AppliedStatesAreSavedFirst),
+    "state-dropped-at-damage" in "repair" by seed 58: Rule(Rule::AppliedStatesAreSavedFirst),
         breaks "converges",
         "members whose snapshots are damaged restart, and lose the state in their memory";
-    "no-scrub" in "repair" by seed 61: Later(LaterRule::MembersScrub),
+    "no-scrub" in "repair" by seed 61: Rule(Rule::MembersScrub),
         breaks "converges",
         "damage stays on the disk until it is needed";
-    "backup-after-wipe-unnoticed" in "repair" by seed 134: Later(LaterRule::PeersRememberRepairs),
+    "backup-after-wipe-unnoticed" in "repair" by seed 134: Rule(Rule::PeersRememberRepairs),
         breaks "witness-heeded",
         "an old copy that replaces a wiped disk takes the wipe for one that it has made good";
-    "only-leaders-witness" in "repair" by seed 1: Later(LaterRule::FollowersTellEachOther),
+    "only-leaders-witness" in "repair" by seed 1: Rule(Rule::FollowersTellEachOther),
         breaks "peers-told",
         "no follower can notice that another has been restored from a copy";
-    "damaged-header-forgotten" in "repair" by seed 4: Later(LaterRule::HeadersAreCorrected),
+    "damaged-header-forgotten" in "repair" by seed 4: Rule(Rule::HeadersAreCorrected),
         breaks "converges",
         "a flipped bit in a file's header hides where the log ended, and the cluster waits forever";
-    "vote-not-scrubbed" in "repair" by seed 143: Later(LaterRule::VotesAreScrubbed),
+    "vote-not-scrubbed" in "repair" by seed 143: Rule(Rule::VotesAreScrubbed),
         breaks "converges",
         "a damaged hard state is found only at the next start, when memory no longer has the vote";
-    "rollback-behind-dead-tail" in "repair" by seed 167: Later(LaterRule::PromisesNameTheirTerm),
+    "rollback-behind-dead-tail" in "repair" by seed 167: Rule(Rule::PromisesNameTheirTerm),
         breaks "witness-heeded",
         "a long tail of an older term is taken for the entries that a member has acknowledged";
-    "rollback-behind-restart" in "repair" by seed 23: Later(LaterRule::OpensAreRemembered),
+    "rollback-behind-restart" in "repair" by seed 23: Rule(Rule::OpensAreRemembered),
         breaks "witness-heeded",
         "a restart in a later term hides a rollback from a peer that was away";
-    "acts-before-witness" in "repair" by seed 1: Later(LaterRule::StartsWaitForPeers),
+    "acts-before-witness" in "repair" by seed 1: Rule(Rule::StartsWaitForPeers),
         breaks "start-awaits-peers",
         "a member that went back in time votes before a peer in reach has told it so";
-    "diverged-founder-rejoins" in "repair" by seed 41: Later(LaterRule::OutnumberedMembersStop),
+    "diverged-founder-rejoins" in "repair" by seed 41: Rule(Rule::OutnumberedMembersStop),
         breaks "lone-founder-stops",
         "a sole founder that went back in time and led alone goes on beside its peers";
-    "reused-term-joins-histories" in "repair" by seed 187: Later(LaterRule::TermsAreToldApart),
+    "reused-term-joins-histories" in "repair" by seed 187: Rule(Rule::TermsAreToldApart),
         breaks "forks-stay-apart",
         "after a rollback that was noticed late, the entries of two leaders of one term count as the same";
-    "only-leaders-send-snapshots" in "repair" by seed 9: Later(LaterRule::SnapshotsAreGatheredWithoutALeader),
+    "only-leaders-send-snapshots" in "repair" by seed 9: Rule(Rule::SnapshotsAreGatheredWithoutALeader),
         breaks "converges",
         "the cluster waits forever, although one member has an intact snapshot";
-    "dead-tail-blocks-fetch" in "repair" by seed 121: Later(LaterRule::DeadTailsAreGivenUp),
+    "dead-tail-blocks-fetch" in "repair" by seed 121: Rule(Rule::DeadTailsAreGivenUp),
         breaks "converges",
         "without a leader, a member keeps a dead tail and can't fetch the entries that it needs";
-    "first-starter-wins-after-loss" in "repair" by seed 205: Later(LaterRule::TheBestLogWinsAfterALoss),
+    "first-starter-wins-after-loss" in "repair" by seed 205: Rule(Rule::TheBestLogWinsAfterALoss),
         breaks "converges",
         "after an accepted loss the first majority to start decides, and the best log is overwritten";
-    "late-message-outlives-restart" in "repair" by seed 9: Later(LaterRule::EarlierIncarnationsAreIgnored),
+    "late-message-outlives-restart" in "repair" by seed 9: Rule(Rule::EarlierIncarnationsAreIgnored),
         breaks "old-messages-ignored",
         "a late message counts although its sender has restarted since, perhaps with fewer entries";
-    "doubt-ends-before-sync" in "repair" by seed 1: Later(LaterRule::DoubtsEndWhenDurable),
+    "doubt-ends-before-sync" in "repair" by seed 1: Rule(Rule::DoubtsEndWhenDurable),
         breaks "doubt-lasts",
         "a doubt ends when the lost entries are appended again, and not when they are durable";
-    "fetched-snapshot-keeps-term" in "repair" by seed 45: Later(LaterRule::GatheredSnapshotsRaiseTheTerm),
+    "fetched-snapshot-keeps-term" in "repair" by seed 45: Rule(Rule::GatheredSnapshotsRaiseTheTerm),
         breaks "append-evidence",
         "without a leader, a member installs a snapshot of a later term than its own";
-    "moved-before-doubted" in "salvage" by seed 2: Later(LaterRule::DoubtsAreRecordedFirst),
+    "moved-before-doubted" in "salvage" by seed 2: Rule(Rule::DoubtsAreRecordedFirst),
         breaks "salvage-reports-loss",
         "a salvage moves the damaged files before its doubt is durable";
-    "read-joins-a-round" in "dense" by seed 2: Later(LaterRule::ReadsWaitForANewRound),
+    "read-joins-a-round" in "dense" by seed 2: Rule(Rule::ReadsWaitForANewRound),
         breaks "read-evidence",
         "a read counts the answers to heartbeats that were sent before it arrived",
         cause: "reply";
-    "early-read-unanswered" in "dense" by seed 26: Later(LaterRule::EarlyReadsAreRefused),
+    "early-read-unanswered" in "dense" by seed 26: Rule(Rule::EarlyReadsAreRefused),
         breaks "request-answered",
         "a leader that is deposed before its first commit never answers the reads that it holds",
         cause: "converge";
-    "replaced-command-refused" in "dense" by seed 9: Later(LaterRule::ReplacedCommandsAreUnknown),
+    "replaced-command-refused" in "dense" by seed 9: Rule(Rule::ReplacedCommandsAreUnknown),
         breaks "refusal-evidence",
         "a command whose entry is replaced is said to have had no effect",
         cause: "reply";
-    "late-command-applied" in "dense" by seed 60: Later(LaterRule::LateCommandsAreIgnored),
+    "late-command-applied" in "dense" by seed 60: Rule(Rule::LateCommandsAreIgnored),
         breaks "fresh-reads",
         "a copy of a command that arrives after its client's next one takes effect again",
         cause: "reply";
-    "dropped-piece-awaited" in "dropped-piece" by seed 1: Later(LaterRule::DroppedPiecesAreReported),
+    "dropped-piece-awaited" in "dropped-piece" by seed 1: Rule(Rule::DroppedPiecesAreReported),
         breaks "converges",
         "a follower drops a partial snapshot, and waits forever for the piece that it was storing",
         cause: "snapshot";
-    "failed-install-drops-term" in "failed-install" by seed 1: Later(LaterRule::HeldBatchesOutliveAFailedInstall),
+    "failed-install-drops-term" in "failed-install" by seed 1: Rule(Rule::HeldBatchesOutliveAFailedInstall),
         breaks "converges",
         "a term that begins during an install is never stored if the install fails",
         cause: "snapshot";
-    "failed-save-never-ends" in "failed-save" by seed 1: Later(LaterRule::FailedSavesAreRepeated),
+    "failed-save-never-ends" in "failed-save" by seed 1: Rule(Rule::FailedSavesAreRepeated),
         breaks "majority-serves",
         "after one snapshot has failed, no other is saved",
         cause: "snapshot";
-    "group-forgets-sync" in "unsynced-group" by seed 1: Later(LaterRule::GroupsKeepTheirSyncs),
+    "group-forgets-sync" in "unsynced-group" by seed 1: Rule(Rule::GroupsKeepTheirSyncs),
         breaks "store-obeys",
         "a batch is not synced if one that needs no sync is written with it",
         cause: "append";
-    "torn-segment-unread" in "store" by seed 1: Later(LaterRule::TornSegmentsAreRead),
+    "torn-segment-unread" in "store" by seed 1: Rule(Rule::TornSegmentsAreRead),
         breaks "corruption-reported" or "bad-file-reported" or "always-recoverable",
         "damage before a later segment is taken for a torn tail, although that segment disproves it",
         cause: "torn tail";
-    "replaced-snapshot-stays-open" in "dense" by seed 2: Later(LaterRule::ReplacedSnapshotsAreClosed),
+    "replaced-snapshot-stays-open" in "dense" by seed 2: Rule(Rule::ReplacedSnapshotsAreClosed),
         breaks "options-kept",
         "a replaced snapshot keeps its descriptor and its space until another file is unlinked",
         cause: "snapshot";
-    "unsynced-segment-closed" in "store" by seed 2: Later(LaterRule::UnsyncedSegmentsStayOpen),
+    "unsynced-segment-closed" in "store" by seed 2: Rule(Rule::UnsyncedSegmentsStayOpen),
         breaks "acked-durable" or "always-recoverable" or "recovery-available",
         "a segment is closed before its sync, which then misses a write-back error",
         cause: "sync";
-    "one-opponent-stops" in "repair" by seed 41: Later(LaterRule::OnlyOutnumberedMembersStop),
+    "one-opponent-stops" in "repair" by seed 41: Rule(Rule::OnlyOutnumberedMembersStop),
         breaks "stop-explained",
         "a member stops for good as soon as one peer has another history",
         cause: "stops";
-    "dead-tail-called-fork" in "dense" by seed 9: Later(LaterRule::DeadTailsAreNoForks),
+    "dead-tail-called-fork" in "dense" by seed 9: Rule(Rule::DeadTailsAreNoForks),
         breaks "ignoring-explained",
         "a member ignores a peer whose uncommitted entries differ from its own",
         cause: "another history";
-    "intact-file-called-damaged" in "member-store" by seed 3: Later(LaterRule::IntactFilesAreNotCalledDamaged),
+    "intact-file-called-damaged" in "member-store" by seed 3: Rule(Rule::IntactFilesAreNotCalledDamaged),
         breaks "set-aside-explained",
         "a salvage reports and keeps the intact segments after the damage as damaged",
         cause: "damaged-";
-    "lost-entry-costs-vote" in "repair" by seed 4: Later(LaterRule::LostEntriesCostNoVote),
+    "lost-entry-costs-vote" in "repair" by seed 4: Rule(Rule::LostEntriesCostNoVote),
         breaks "doubt-explained" or "bad-file-reported",
         "a member with a damaged log also doubts its votes",
         cause: "votes";
-    "last-sector-left-short" in "member-store" by seed 79: Later(LaterRule::LastSectorsAreCompleted),
+    "last-sector-left-short" in "member-store" by seed 79: Rule(Rule::LastSectorsAreCompleted),
         breaks "always-recoverable" or "set-aside-explained" or "doubt-explained",
         "a short write that stops in its last sector is not synced, so a power cut can look like damage",
         cause: "short";
-    "bad-slot-needs-space" in "store" by seed 22: Later(LaterRule::BadSlotsNeedNoSpace),
+    "bad-slot-needs-space" in "store" by seed 22: Rule(Rule::BadSlotsNeedNoSpace),
         breaks "bad-file-reported",
         "a store with a bad slot of its hard state does not open on a full disk",
         cause: "hardstate";
-    "stalled-install-blocks-log" in "member-store" by seed 551: Later(LaterRule::OnlyBorrowersHoldUpTheLog),
+    "stalled-install-blocks-log" in "member-store" by seed 551: Rule(Rule::OnlyBorrowersHoldUpTheLog),
         breaks "store-obeys",
         "after a full disk, the log waits for an install whose pieces never come",
         cause: "append";
-    "second-snapshot-sent" in "dense" by seed 594: Later(LaterRule::LogsContinueOlderSnapshots),
+    "second-snapshot-sent" in "dense" by seed 594: Rule(Rule::LogsContinueOlderSnapshots),
         breaks "snapshot-evidence",
         "a member whose snapshot ends right before the leader's log gets another snapshot",
         cause: "snapshot";
-    "salvage-trusts-the-cache" in "member-store" by seed 207: Later(LaterRule::SalvagesClaimOnlyWhatIsProven),
+    "salvage-trusts-the-cache" in "member-store" by seed 207: Rule(Rule::SalvagesClaimOnlyWhatIsProven),
         breaks "bad-file-reported" or "corruption-reported",
         "a salvage counts the unsynced records that it keeps as durable",
         cause: "damaged-";
-    "reader-compares-terms" in "store" by seed 21: Later(LaterRule::ReadersCompareWholeEntries),
+    "reader-compares-terms" in "store" by seed 21: Rule(Rule::ReadersCompareWholeEntries),
         breaks "store-reads",
         "a reader does not notice that an entry was replaced by another of the same term",
         cause: "append";
-    "answer-in-doubt-counted-later" in "repair" by seed 412: Later(LaterRule::AnswersInDoubtNeverCount),
+    "answer-in-doubt-counted-later" in "repair" by seed 412: Rule(Rule::AnswersInDoubtNeverCount),
         breaks "state-machine-safety",
         "a deposed leader counts what a member has acknowledged in doubt, once a later leader has repaired that member";
-    "joiner-awaits-nobody" in "repair" by seed 36: Later(LaterRule::JoinersWaitForUnknownPeers),
+    "joiner-awaits-nobody" in "repair" by seed 36: Rule(Rule::JoinersWaitForUnknownPeers),
         breaks "start-awaits-peers",
         "a wiped joiner takes messages before a witness that no peer names has had time to greet it";
-    "later-member-not-awaited" in "repair" by seed 37: Later(LaterRule::NamedMembersAreAwaited),
+    "later-member-not-awaited" in "repair" by seed 37: Rule(Rule::NamedMembersAreAwaited),
         breaks "start-awaits-peers",
         "a voter that was rolled back votes before it has heard a witness that joined later, although its peers know that member";
 }

@@ -52,18 +52,9 @@ pub enum Plant {
     /// against.
     #[doc(hidden)]
     Both(Rule, FsBug),
-    /// The operator of the cluster does what must not be done.
-    Operator(OperatorBug),
     /// The member enables the bug by its name. A user's own protocol asks
     /// [`Start::has`](crate::model::member::Start::has).
     Member,
-}
-
-/// What the operator of a cluster does wrong.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum OperatorBug {
-    /// A member whose disk is lost is started again under its old name, on an empty disk.
-    ReusesIdentity,
 }
 
 /// What the wrapper does wrong. The strings are file names, in which `*` matches any characters.
@@ -96,9 +87,7 @@ pub enum FsBug {
 #[doc(hidden)]
 pub fn catalogue() -> impl Iterator<Item = &'static MutantInfo> + Clone {
     let can_be_planted = |bug: &&SeededBug| {
-        cfg!(feature = "mutants")
-            || (bug.later_rule.is_none()
-                && !matches!(bug.info.plant, Plant::Rule(_) | Plant::Both(..)))
+        cfg!(feature = "mutants") || !matches!(bug.info.plant, Plant::Rule(_) | Plant::Both(..))
     };
     // The user's own protocol has its own bugs.
     let (own, of_engine) = match protocol::custom() {
@@ -152,11 +141,6 @@ impl MutantInfo {
         match self.plant {
             #[cfg(feature = "mutants")]
             Plant::Rule(rule) | Plant::Both(rule, _) => Some(rule.broken()),
-            #[cfg(feature = "mutants")]
-            Plant::Member => {
-                let bug = SEEDED_BUGS.iter().find(|bug| bug.info.name == self.name)?;
-                bug.later_rule.map(|rule| rule.broken())
-            }
             _ => None,
         }
     }

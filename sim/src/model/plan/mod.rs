@@ -47,7 +47,6 @@ pub use milestone::{MessageKind, Milestone};
 
 #[doc(hidden)]
 pub use named::{NamedPlan, STORIES, WORKLOADS};
-pub(crate) use node::NodeKind;
 pub use node::NodeSetup;
 pub use problem::{PlanError, Problem};
 pub use sections::{Cluster, Disk, Heal, Net, Workload};

@@ -1,24 +1,23 @@
 //! The section `node` of a plan, which says how the engine's nodes are opened.
 
+use afterimage_engine::node::NodeBuilder;
+
 use super::fields::{Line, Visit};
 use super::words::HOUR_MS;
-use super::{HostSetup, Limits, NamedPlan};
-use super::{REPAIR, SERVING};
-use crate::model::mutants::MutantInfo;
+use super::{HostSetup, Limits};
 
 /// The section `node`: the settings of the engine's `NodeBuilder`, and of its state machine.
 ///
-/// [`NodeSetup::server`] has the defaults of version 4 of the text, and `default` those of versions
-/// 1 and 2, in which a seeded bug or a scripted scenario can change the nodes.
+/// [`NodeSetup::server`] has the defaults of version 4 of the text. `default` has `plain` nodes, as
+/// a plan of version 1 does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct NodeSetup {
-    /// The nodes lack `keep_serving`, `follow_space` and `repair_itself`, and need not serve during
-    /// the faults. From version 3 on, they have no other setting of `NodeBuilder` either.
+    /// The host borrows nothing: the node itself runs its state machine, its reads and its installs.
     pub plain: bool,
     /// For `follow_space`.
     pub snapshot_bytes: u64,
-    /// For `lend_machine`. Before version 3, 0 means that the state machine runs inside the node.
+    /// For `lend_machine`.
     pub backlog_max: u64,
     /// The time that the state machine takes for a command.
     pub apply_us: u64,
@@ -41,41 +40,28 @@ pub struct NodeSetup {
     pub(crate) server_calls: bool,
     /// The end of the faults gives no space to a disk with which the engine promises to go on.
     pub(crate) stays_full: bool,
-    pub(crate) kind: NodeKind,
     /// The sections `limits` and `host`, which a released `Runner` must hold too.
     pub(crate) limits: Limits,
     pub(crate) host: HostSetup,
 }
 
-/// What the nodes are, unless they are `plain`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum NodeKind {
-    /// From version 3 on: they are opened with the server's preset, and driven as the server does.
-    Server,
-    /// Versions 1 and 2: they have `keep_serving`, `follow_space` and `repair_itself`.
-    Repairing,
-    /// Those versions with a seeded bug of availability: they lack `repair_itself`.
-    Serving,
-}
-
 impl Default for NodeSetup {
     fn default() -> Self {
         NodeSetup {
-            backlog_max: 0,
+            plain: true,
             lends_reads: false,
-            kind: NodeKind::Repairing,
             ..NodeSetup::server()
         }
     }
 }
 
 impl NodeSetup {
-    /// The nodes of `afterimage-server`, whatever the scenario and the seeded bug.
+    /// The nodes of `afterimage-server`.
     pub fn server() -> Self {
         NodeSetup {
             plain: false,
-            snapshot_bytes: 256 << 20,
-            backlog_max: 8192,
+            snapshot_bytes: NodeBuilder::SNAPSHOT_BYTES,
+            backlog_max: NodeBuilder::BACKLOG_MAX,
             apply_us: 0,
             zeros: false,
             sessions_max: 1 << 16,
@@ -88,49 +74,34 @@ impl NodeSetup {
             stays_full: false,
             limits: Limits::default(),
             host: HostSetup::default(),
-            kind: NodeKind::Server,
         }
     }
 
-    /// The section without any key, in this version of the text.
+    /// The section without any key, in this version of the text. See also [`NodeSetup::migrate`].
     pub(crate) fn of_version(version: u32) -> Self {
-        match version {
-            ..=2 => NodeSetup::default(),
-            3 => NodeSetup {
-                lends_reads: false,
-                ..NodeSetup::server()
-            },
-            _ => NodeSetup::server(),
+        let server = NodeSetup::server();
+        NodeSetup {
+            backlog_max: if version < 3 { 0 } else { server.backlog_max },
+            lends_reads: version > 3,
+            ..server
         }
     }
 
-    /// Nodes of the same kind, without further settings.
+    /// Before version 3, a `backlog_max` of 0 keeps the state machine inside the node.
+    pub(super) fn migrate(&mut self, version: u32) {
+        if version < 3 && self.backlog_max == 0 {
+            self.plain = true;
+            self.backlog_max = NodeBuilder::BACKLOG_MAX;
+        }
+    }
+
+    /// Nodes that lend the same, without further settings.
     pub(crate) fn defaults(&self) -> Self {
-        match self.kind {
-            NodeKind::Server => NodeSetup {
-                lends_reads: self.lends_reads,
-                ..NodeSetup::server()
-            },
-            NodeKind::Repairing | NodeKind::Serving => NodeSetup::default(),
+        NodeSetup {
+            plain: self.plain,
+            lends_reads: self.lends_reads,
+            ..NodeSetup::server()
         }
-    }
-
-    /// The nodes on which a plan of this scenario runs with this bug. They stay the same without the
-    /// bug. Before version 3, a plan ran on the nodes that existed when its bug was first seeded.
-    pub(crate) fn for_run(mut self, scenario: &str, bug: Option<&MutantInfo>) -> Self {
-        if self.kind == NodeKind::Server {
-            return self;
-        }
-        match bug.map(|bug| bug.scenario) {
-            None | Some(REPAIR | "missed-repair") => {}
-            Some(SERVING) => self.kind = NodeKind::Serving,
-            Some(_) => {
-                self = NodeSetup::default();
-                self.plain = true;
-            }
-        }
-        self.plain |= NamedPlan::story(scenario).is_some();
-        self
     }
 
     /// Whether it has a setting that older versions of the text lack.
@@ -142,12 +113,8 @@ impl NodeSetup {
             || (self.limits, self.host) != Default::default()
     }
 
-    pub(crate) fn is_server(&self) -> bool {
-        !self.plain && self.kind == NodeKind::Server
-    }
-
-    pub(crate) fn repairs(&self) -> bool {
-        !self.plain && self.kind != NodeKind::Serving
+    pub(crate) fn lends_reads(&self) -> bool {
+        self.lends_reads && !self.plain
     }
 }
 
@@ -158,21 +125,19 @@ impl Line for NodeSetup {
         v.number("backlog_max", &mut self.backlog_max, 0..=1 << 30);
         v.number("apply_us", &mut self.apply_us, 0..=1000 * HOUR_MS);
         v.flag("zeros", &mut self.zeros);
-        if self.kind == NodeKind::Server {
-            v.number("sessions_max", &mut self.sessions_max, 1..=1 << 30);
-            v.number("checkpoint_every", &mut self.checkpoint_every, 0..=1 << 30);
-            // The default depends on the version, so each of the two values has a flag.
-            let (mut lends, mut is_inline) = (self.lends_reads, false);
-            v.flag("lends_reads", &mut lends);
-            if !lends {
-                v.flag("inline_reads", &mut is_inline);
-            }
-            self.lends_reads = (self.lends_reads || lends) && !is_inline;
-            v.number("lag_us_max", &mut self.lag_us_max, 0..=1_000_000);
-            v.number("read_us_max", &mut self.read_us_max, 0..=10_000_000);
-            v.flag("detached", &mut self.detached);
-            v.flag("server_calls", &mut self.server_calls);
-            v.flag("stays_full", &mut self.stays_full);
+        v.number("sessions_max", &mut self.sessions_max, 1..=1 << 30);
+        v.number("checkpoint_every", &mut self.checkpoint_every, 0..=1 << 30);
+        // The default depends on the version, so each of the two values has a flag.
+        let (mut lends, mut is_inline) = (self.lends_reads, false);
+        v.flag("lends_reads", &mut lends);
+        if !lends {
+            v.flag("inline_reads", &mut is_inline);
         }
+        self.lends_reads = (self.lends_reads || lends) && !is_inline;
+        v.number("lag_us_max", &mut self.lag_us_max, 0..=1_000_000);
+        v.number("read_us_max", &mut self.read_us_max, 0..=10_000_000);
+        v.flag("detached", &mut self.detached);
+        v.flag("server_calls", &mut self.server_calls);
+        v.flag("stays_full", &mut self.stays_full);
     }
 }

@@ -55,7 +55,7 @@ use super::fault_names::step_name;
 use super::problem::{PlanError, Problem, quote};
 use super::store_op_text::store_actions;
 use super::words::HOUR_MS;
-use super::{Cluster, NodeKind, NodeSetup, STORE, VERSION, fields};
+use super::{Cluster, NodeSetup, STORE, VERSION, fields};
 use crate::model::protocol;
 use crate::model::{Action, Plan, Step};
 
@@ -71,20 +71,27 @@ impl fmt::Display for Plan {
             .steps
             .iter()
             .any(|step| matches!(step.action, Action::LoseData { .. }));
-        let node_fields = |version| fields::changed_from(node, &NodeSetup::of_version(version));
         let external = fields::changed(&self.external);
-        let version = match node.kind {
-            _ if !external.is_empty() => 5,
-            _ if self.steps.iter().any(|step| step.action.needs_version_5()) => 5,
-            _ if node.needs_version_4() => 4,
-            NodeKind::Server => 3,
-            _ if has_losses || !node_fields(2).is_empty() => 2,
-            _ => 1,
+        let has_new_steps = self.steps.iter().any(|step| step.action.needs_version_5());
+        let version = if !external.is_empty() || has_new_steps {
+            5
+        } else if node.needs_version_4() {
+            4
+        } else if *node != NodeSetup::default() {
+            3
+        } else if has_losses {
+            2
+        } else {
+            1
+        };
+        let mut node_fields = match version {
+            ..=2 => Vec::new(),
+            _ => fields::changed_from(node, &NodeSetup::of_version(version)),
         };
         writeln!(f, "plan {version}")?;
         writeln!(f, "scenario {}", self.scenario)?;
         writeln!(f, "seed {:#x}", self.seed)?;
-        let (mut cluster, mut node_fields) = (fields::changed(&self.cluster), node_fields(version));
+        let mut cluster = fields::changed(&self.cluster);
         // Version 4 has two defaults of its own.
         let size = format!("nodes={}", self.cluster.nodes);
         let has_other_size = self
@@ -347,7 +354,7 @@ impl Parser {
         Ok(())
     }
 
-    fn finish(self) -> Result<Plan, Problem> {
+    fn finish(mut self) -> Result<Plan, Problem> {
         if self.version == 0 {
             return Err(Problem::Header {
                 found: "nothing".to_string(),
@@ -366,7 +373,8 @@ impl Parser {
             };
             return Ok(Plan { node, ..self.plan });
         }
-        if self.plan.node.kind == NodeKind::Server {
+        self.plan.node.migrate(self.version);
+        if self.version >= 3 {
             self.check_is_full("the version", &self.version.to_string())?;
         }
         Ok(self.plan)

@@ -59,6 +59,7 @@ fn engine_blames(error: &EngineError) -> Option<Blamed> {
         EngineError::Io { path, source, .. } => (path, source.to_string()),
         EngineError::Locked { path, .. }
         | EngineError::Version { path, .. }
+        | EngineError::Forked { path }
         | EngineError::NotALog { path } => (path, error.to_string()),
         _ => return None,
     };

@@ -239,6 +239,7 @@ fn write_engine_event(out: &mut String, event: &Event) -> fmt::Result {
             say!(out, "purged", "first={first} segments={segments}")
         }
         Event::Decided { what } => say!(out, "decide", "{}", short_all(what)),
+        Event::Repair(event) => say!(out, "decide", "{}", short_all(&event.to_string())),
         Event::Recovered(report) => say!(out, "recovered", "{}", Shown(&**report)),
         Event::Stalled => say!(out, "stalled", "no space"),
         Event::PutOff { why } => say!(out, "put_off", "{}", short_all(why)),

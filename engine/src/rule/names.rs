@@ -1,35 +1,163 @@
-//! The rules that are not in the released, exhaustive [`Rule`](crate::rule::Rule). `rule!` takes
-//! the names of both, and the server asks [`LaterRule::is_kept`].
+//! The list of the rules.
 
-/// A rule that a seeded bug can break. In production all of them are kept.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// A rule that a seeded bug can break. In production the engine and the server keep all of them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
-pub enum LaterRule {
+pub enum Rule {
     // --- the log
+    /// A failed sync is not retried: a second one may succeed although the data is lost.
+    FailedSyncsAreFinal,
+    /// An append is synced even if the next one begins a new segment.
+    LastAppendOfASegmentIsSynced,
+    /// A segment (a file of the log) that was truncated or recovered is never written to again.
+    NothingIsAppendedAfterACut,
+    /// A segment is written once, from start to end.
+    RecordsAreNeverOverwritten,
+    /// Nothing is appended after a bad record, because it would never be read.
+    NothingFollowsATornRecord,
+    /// A failed write leaves the end of the log where it was.
+    FailedWritesDoNotMoveTheEnd,
+    /// Records of a removed segment are not valid in any other segment.
+    EverySegmentHasItsOwnNonce,
+    /// A segment's header is written before the file is renamed to its final name.
+    SegmentsAreWrittenBeforeTheyAreNamed,
+    /// A segment's header says where the previous one ends: after a truncation, that is the cut.
+    SegmentsLinkToTheCut,
+    /// Replaced entries no longer count as durable.
+    TruncationsLowerTheDurableIndex,
+    /// Truncated entries do not come back.
+    TruncationsAreDurableWhenAcknowledged,
+    /// A truncation first syncs the earlier entries that were appended without a sync.
+    TruncationsSyncWhatCameBefore,
+    /// A truncation removes entries, but does not change the term.
+    TermsNeverGoBack,
+    /// A batch that was queued during a sync waits for the next one.
+    SyncsCompleteWhatTheyCovered,
+    /// A sync covers every segment that has unsynced records.
+    SyncsCoverAllSegments,
+    /// A sync also covers the directory entries of new segments.
+    SyncsCoverNames,
+    /// A segment's header has a *floor*, and all records up to that index are really durable.
+    FloorsAreDurable,
+    /// Written batches can be acknowledged while others wait for space.
+    WrittenBatchesDoNotWaitForSpace,
+    /// A reader checks the checksum of what it reads.
+    ReadersCheckRecords,
+    /// The commit hint covers only durable entries.
+    HintsAreDurable,
     /// A group of batches is synced if any of them asks for that.
     GroupsKeepTheirSyncs,
     /// A reader notices that an entry was replaced also if the new one has the same term.
     ReadersCompareWholeEntries,
 
     // --- recovery
+    /// Each of the hard state's two slots counts only if its checksum is right.
+    SlotsAreChecked,
+    /// Data with a wrong checksum is not a record.
+    RecordsAreChecked,
+    /// Every segment that was not known to be synced is read.
+    RecoveryChecksWhatIsUnproven,
+    /// A bad record with nothing newer after it was left by a power cut, and is cut off.
+    TornTailsAreCut,
+    /// A bad record that was durable is corruption.
+    DurableRecordsAreNeverCut,
+    /// Cutting off a torn record is reported, because the record may have been acknowledged.
+    DoubtfulCutsAreReported,
+    /// Records that were read may be only in the page cache, so they are written again.
+    UnprovenRecordsAreWrittenAgain,
+    /// The segment with those rewritten records gets its final name only when it is fully durable.
+    TailsAreCopiedWhole,
+    /// A segment replaces the entries of older ones from its base (its first index) on.
+    NewerSegmentsHideOlderOnes,
+    /// Segments may be missing if the snapshot covers their entries.
+    SnapshotsBridgeGaps,
+    /// Any other gap is corruption.
+    OtherGapsAreCorruption,
+    /// A log that ends before the snapshot does begins anew after it.
+    LogsBeginAfterTheSnapshot,
+    /// Garbage is removed once the names of the files that replaced it are durable.
+    OpensSyncBeforeTheyRemove,
     /// An open looks for proof of durable entries in the segments after the end of the log too.
     TornSegmentsAreRead,
     /// A salvage does not call the records that it keeps durable unless something proves that.
     SalvagesClaimOnlyWhatIsProven,
 
-    // --- space
-    /// A snapshot is saved before the log has filled the disk, and when it has.
-    SnapshotsFollowFreeSpace,
-    /// Entries that the snapshot covers are purged when their space is needed.
-    TrailsFollowFreeSpace,
-    /// A full log takes the entries that a commit needs, from the reserve.
-    FullLogsCanCommit,
-    /// A full log writes no entries that are replaced, or that hold up a term or a vote.
-    FullLogsCanVote,
-    /// After an I/O error of the reserve, the next append tries to restore it.
-    FailedReservesAreRestored,
+    // --- snapshots, the cleaner, and a full disk
+    /// A newer snapshot is never replaced by an older one.
+    SnapshotsNeverGoBack,
+    /// Snapshots are compared by index as a number, not as text.
+    SnapshotsAreOrderedByIndex,
+    /// Nothing is purged before the snapshot's name is durable.
+    CleaningWaitsForTheSnapshot,
+    /// The entry after the snapshot is not removed.
+    OnlyWhatIsCoveredIsCleaned,
+    /// A segment is purged only if what follows it is durable.
+    PurgesStopAtTheDurableIndex,
+    /// Entries that an open reader has yet to read are not purged.
+    ReadersHoldTheCleanerBack,
+    /// A snapshot whose last entry is not in the log discards the whole log.
+    InstallsKillOldSegments,
+    /// After an install has discarded the log, the last term is the snapshot's.
+    InstallsSetTheLastTerm,
+    /// A log that has the snapshot's last entry is kept.
+    InstallsKeepALongerLog,
+    /// On a full disk, the *reserve* (space that is held back) is released for a snapshot.
+    ReservesAreLent,
+    /// The reserve is allocated again after the snapshot.
+    ReservesAreHeldAgain,
+    /// A partly received snapshot is dropped when its leader stops sending it.
+    AbandonedSnapshotsAreDropped,
 
     // --- Raft
+    /// A member answers with its vote once the vote is durable.
+    VotesAreDurableWhenAnswered,
+    /// A vote is written together with its term.
+    VotesAreWritten,
+    /// A member that has voted in a term does not vote for another candidate in it.
+    OneVoteATerm,
+    /// A member does not vote for a candidate whose log is behind its own.
+    OnlyCompleteLogsAreElected,
+    /// A follower acknowledges only what is durable.
+    FollowersAcknowledgeWhatIsDurable,
+    /// A leader counts its own entries only once they are durable.
+    LeadersCountWhatIsDurable,
+    /// An entry of an older term is committed only together with one of the leader's own term
+    /// (figure 8 of the Raft paper).
+    OldTermsAreNotCommittedByCounting,
+    /// A follower knows that the logs agree only up to the last entry of the leader's message.
+    FollowersCommitWhatWasCompared,
+    /// A leader may have been replaced without knowing it, so it asks a quorum before a read.
+    ReadsAskAQuorum,
+    /// A leader ignores replies to messages that it sent in an earlier term.
+    AnswersCountInTheirTerm,
+    /// A leader steps down for a newer term even if it comes in an answer.
+    LeadersStepDownForNewerTerms,
+    /// Entries that a snapshot covers were committed, so they equal the leader's.
+    CoveredEntriesNeverConflict,
+    /// A snapshot piece that was not expected is answered with the position of the expected one.
+    FollowersSayWhereATransferGoesOn,
+    /// A transfer restarts with a newer snapshot if the entries after its own were purged.
+    OutdatedTransfersBeginAgain,
+    /// The membership changes by one server at a time.
+    OneChangeAtATime,
+    /// A leader changes the membership only after it has committed an entry of its own term.
+    LeadersCommitBeforeTheyChange,
+    /// A change is in effect from the moment it is in the log.
+    ChangesCountAtOnce,
+    /// A change is no longer in effect when it is truncated.
+    TruncatedChangesAreUndone,
+    /// A snapshot has the membership as of its last entry, not a newer one.
+    SnapshotsHaveTheMembersOfTheirEnd,
+    /// A snapshot reflects membership changes, not the node's initial configuration.
+    SnapshotsHaveChangedMembers,
+    /// A member that installs a snapshot adopts its membership.
+    InstallsBringTheirMembers,
+    /// Learners neither vote nor count for a commit.
+    LearnersDoNotVote,
+    /// A leader that is no longer a member steps down.
+    RemovedLeadersStepDown,
+    /// A leader proposes nothing while it hands over.
+    NothingIsProposedInAHandover,
     /// A leader whose own log is stalled hands over to a follower that is ahead of it.
     StalledLeadersHandOver,
     /// A leader that commits nothing steps down if the others may have a majority that can.
@@ -65,6 +193,18 @@ pub enum LaterRule {
     /// A snapshot that could not be saved is tried again.
     FailedSavesAreRepeated,
 
+    // --- space
+    /// A snapshot is saved before the log has filled the disk, and when it has.
+    SnapshotsFollowFreeSpace,
+    /// Entries that the snapshot covers are purged when their space is needed.
+    TrailsFollowFreeSpace,
+    /// A full log takes the entries that a commit needs, from the reserve.
+    FullLogsCanCommit,
+    /// A full log writes no entries that are replaced, or that hold up a term or a vote.
+    FullLogsCanVote,
+    /// After an I/O error of the reserve, the next append tries to restore it.
+    FailedReservesAreRestored,
+
     // --- clients
     /// A read waits for a round of heartbeats that begins after it has arrived.
     ReadsWaitForANewRound,
@@ -98,8 +238,10 @@ pub enum LaterRule {
     DoubtsAreRecordedFirst,
     /// The intact records of a damaged file stay available.
     DamagedFilesAreKept,
-    /// A member whose hard state is damaged or missing doubts its votes, unless it founds its cluster.
+    /// A member whose hard state is damaged or missing doubts its votes.
     LostVotesAreDoubted,
+    /// A member on an empty directory doubts its votes, unless it founds its cluster.
+    EmptyDirectoriesAreDoubted,
     /// A member notices that its log is shorter than it was.
     MembersRememberTheirLog,
     /// A member saves where its log ends, whatever the term of that entry.
@@ -278,13 +420,14 @@ pub enum LaterRule {
     RestoredClustersAreNew,
     /// A restored cluster's terms are above those that its predecessors have reached.
     RestoresRaiseTheTerm,
-    /// A client uses only the cluster that has served it first, or that its receipt names.
+    /// A client uses only the cluster that has served it first.
     ClientsPinTheCluster,
     /// A joiner without entries belongs to the cluster whose leader calls it.
     JoinersFollowTheLeader,
-    /// A server on an empty directory takes the founders from its peers, or from a founding that names
-    /// that directory.
-    WipedMembersLearnTheFounders,
+    /// A founding counts only for the directories that it names.
+    FoundingsNameTheirDirectories,
+    /// A founding is refused if its receipt shows an earlier one.
+    FoundingsHeedTheirReceipt,
     /// A restored directory gets its name only once it is complete.
     RestoresAreAtomic,
     /// A backup is durable before it gets its name.
