@@ -252,24 +252,25 @@ fn requests_that_are_handled_together_share_a_batch_and_a_message() {
     );
     node.outputs().for_each(drop);
 
-    node.handle_requests((0..10).map(command)).unwrap();
+    // The first window of a link has no room for many more.
+    node.handle_requests((0..6).map(command)).unwrap();
     assert_eq!(node.store().status().queued, 1);
     let [Output::Send(envelope)] = &Vec::from_iter(node.outputs())[..] else {
         panic!("not one message");
     };
-    assert_eq!(envelope.entries().len(), 10);
+    assert_eq!(envelope.entries().len(), 6);
     deliver(
         &mut node,
         Body::AppendAccepted {
-            match_index: Index(11),
+            match_index: Index(7),
         },
     );
-    assert_eq!(node.outputs().count(), 10, "the answers");
+    assert_eq!(node.outputs().count(), 6, "the answers");
 
     let save = node.begin_save().unwrap();
     assert!(node.begin_save().is_none() && !node.has_work(Task::Save));
     node.end_save(save.run()).unwrap();
-    assert_eq!(node.store().status().snapshot_index, Index(11));
+    assert_eq!(node.store().status().snapshot_index, Index(7));
 }
 
 #[test]

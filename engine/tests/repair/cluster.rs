@@ -36,14 +36,22 @@ impl StateMachine for Stateless {
 }
 
 #[derive(Default)]
-pub struct Watching(CountingEnv, Mutex<Vec<RepairEvent>>);
+pub struct Watching(Mutex<CountingEnv>, Mutex<Vec<RepairEvent>>);
+
+impl Watching {
+    /// Goes on as if this many random numbers had been drawn.
+    pub fn continue_after(&self, numbers: u64) {
+        *self.0.lock().unwrap() = CountingEnv::after(numbers);
+    }
+}
 
 impl Env for Watching {
     fn now_ms(&self) -> i64 {
         1_700_000_000_000
     }
     fn random(&self) -> u64 {
-        self.0.random().wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 8
+        let number = self.0.lock().unwrap().random();
+        number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 8
     }
     fn observe(&self, event: Event) {
         if let Event::Repair(event) = event {

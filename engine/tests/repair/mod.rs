@@ -37,6 +37,10 @@ pub fn write_member_of_many_terms(dir: &Path) {
     for term in 0..20 {
         cluster.transfer(2 + term % 2);
     }
+    // The next heartbeat tells member 2 that the last term's entry is committed.
+    cluster.ticks(1);
+    // Each tick and each message draws a number. From here, the snapshot gets the golden nonce.
+    cluster.env.continue_after(920);
     cluster.save_snapshot(2);
     copy_files(&cluster.close(2), dir);
 }
