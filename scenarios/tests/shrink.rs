@@ -153,8 +153,9 @@ fn the_setup_of_the_nodes_stays_with_a_failure_that_needs_it() {
 #[test]
 fn the_setup_of_the_nodes_is_dropped_from_a_failure_that_does_not_need_it() {
     let shell = Shell::new();
-    let original = root().join("seeds/stalled-leader-stays-serving.toml");
+    let original = root().join("seeds/roll-skips-sync-raft-3.toml");
     let original = fs::read_to_string(original).expect("a seed file");
+    let original = original.replace("plan 1\n", "plan 2\nnode snapshot_bytes=1000000\n");
     assert!(original.contains("\nnode "));
     shell.put("original.toml", &original);
     shell.json("shrink original.toml -o small.toml --budget 1", 0);

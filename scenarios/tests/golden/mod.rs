@@ -20,6 +20,8 @@ const SETS: [&str; 7] = ["v1", "v2", "v3", "v4", "v5", "v6", "v7"];
 /// How many of the first sets repeat the cases and files of the earlier ones. A later set has only
 /// what was new in its release.
 const FULL_SETS: usize = 5;
+/// How many of the first sets have plans whose seeded bug ran on nodes that did not repair themselves.
+const SETS_WITHOUT_REPAIR: usize = 3;
 /// Objects whose keys depend on what a run happened to do.
 const MAPS: [&str; 10] = [
     "assertions",
@@ -180,6 +182,10 @@ fn check_set(
             continue;
         }
         cases_run += 1;
+        if line == "regress plans" && SETS[..SETS_WITHOUT_REPAIR].contains(&set) {
+            check_plans_without_repair(shell);
+            continue;
+        }
         shell.text(line, status.parse().expect("a status"));
         // `merge` reads released reports, and must lose nothing of them.
         let compare = match command {
@@ -221,6 +227,20 @@ fn check_set(
     assert!(lost.is_empty(), "no longer in the reports: {lost:#?}");
 }
 
+/// Each plan still catches its bug. Where a node refused to open, it now reports the damage.
+fn check_plans_without_repair(shell: &Shell) {
+    let report = shell.json("regress plans", 1);
+    assert_eq!(
+        (&report["files"], &report["passed"]),
+        (&5.into(), &2.into())
+    );
+    for missed in report["failures"].as_array().expect("a list") {
+        let expected = missed["expected"].as_str().expect("a verdict");
+        assert!(expected.starts_with("fail(recovery-"), "{missed}");
+        assert_eq!(missed["got"], "fail(corruption-reported)", "{missed}");
+    }
+}
+
 /// Whether the command mounts a filesystem: to record a program, or its recovery from a crash.
 fn records(line: &str) -> bool {
     let has_second_crash = line.contains(".rec ") && line.contains("--depth 2");
@@ -259,6 +279,18 @@ fn released_shard_reports_merge_to_the_same_values() {
     check_cases(|line| line.starts_with("merge "));
 }
 
+/// A `plan 2` with a section `node` becomes a `plan 3`, which says it if the nodes borrow nothing.
+fn as_written_today(text: &str) -> String {
+    if !text.contains("\nplan 2\n") || !text.contains("\nnode ") {
+        return text.to_owned();
+    }
+    let text = text.replace("\nplan 2\n", "\nplan 3\n");
+    if text.contains(" backlog_max=") {
+        return text;
+    }
+    text.replace("\nnode ", "\nnode plain ")
+}
+
 #[test]
 fn released_seed_files_and_plans_are_read_whole() {
     let later = ["v3/plans-2", "v4/plans-3", "v5/plans-4"].into_iter();
@@ -267,7 +299,8 @@ fn released_seed_files_and_plans_are_read_whole() {
     for path in [files("seeds", "toml"), files("plans", "toml"), later].concat() {
         let text = read(&path);
         let full: FullSeedFile = text.parse().expect("a seed file");
-        assert_eq!(full.to_string(), text);
+        assert_eq!(full.to_string(), as_written_today(&text));
+        assert_eq!(full.to_string().parse(), Ok(full));
         let bare = text.split("'''\n").nth(1).expect("a plan");
         if bare.starts_with("plan 1\n") {
             let file = SeedFile::parse(&text).expect("a seed file");
@@ -315,7 +348,7 @@ fn a_plan_of_version_2_is_read_whole() {
         ),
         (true, 4096, 16, 2000)
     );
-    assert_eq!(file.to_string(), text);
+    assert_eq!(file.to_string(), as_written_today(&text));
 }
 
 #[test]

@@ -164,7 +164,7 @@ impl Plan {
 }
 
 impl NamedPlan {
-    /// The base of [`NamedPlan::full_plan`]. Run by itself, that of a story has plain nodes.
+    /// The base of [`NamedPlan::full_plan`]. Run by itself, it has `plain` nodes.
     pub fn plan(&self) -> Plan {
         self.parse().into()
     }

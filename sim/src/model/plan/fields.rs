@@ -122,7 +122,7 @@ pub(super) fn read<L: Line>(line: &mut L, tokens: &[&str]) -> Result<(), Problem
 }
 
 /// The error for a token that none of the `known` fields has consumed.
-fn left_over(token: &str, known: &[&str]) -> Problem {
+pub(super) fn left_over(token: &str, known: &[&str]) -> Problem {
     let name = name_of(token);
     if known.contains(&name) {
         // This is a key without its value, a flag with a value, or a repeated flag.

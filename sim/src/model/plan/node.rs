@@ -2,7 +2,8 @@
 
 use afterimage_engine::node::NodeBuilder;
 
-use super::fields::{Line, Visit};
+use super::fields::{Line, Visit, left_over, name_of};
+use super::problem::Problem;
 use super::words::HOUR_MS;
 use super::{HostSetup, Limits};
 
@@ -85,6 +86,20 @@ impl NodeSetup {
             lends_reads: version > 3,
             ..server
         }
+    }
+
+    /// Refuses a key that a release of this version of the text would refuse.
+    pub(super) fn check_keys(version: u32, tokens: &[&str]) -> Result<(), Problem> {
+        const OF_VERSION_2: [&str; 5] = [
+            "plain",
+            "snapshot_bytes",
+            "backlog_max",
+            "apply_us",
+            "zeros",
+        ];
+        let is_newer = |token: &&&str| version == 2 && !OF_VERSION_2.contains(&name_of(token));
+        let newer = tokens.iter().find(is_newer);
+        newer.map_or(Ok(()), |token| Err(left_over(token, &OF_VERSION_2)))
     }
 
     /// Before version 3, a `backlog_max` of 0 keeps the state machine inside the node.

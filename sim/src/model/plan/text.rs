@@ -229,7 +229,10 @@ impl Parser {
             "scenario" => plan.scenario = read_scenario(only_word(name, rest)?)?,
             "seed" => plan.seed = read_seed(only_word(name, rest)?)?,
             "cluster" => plan.cluster = read_cluster(rest)?,
-            "node" => fields::read(&mut plan.node, rest)?,
+            "node" => {
+                NodeSetup::check_keys(self.version, rest)?;
+                fields::read(&mut plan.node, rest)?;
+            }
             "limits" => fields::read(&mut plan.node.limits, rest)?,
             "host" => fields::read(&mut plan.node.host, rest)?,
             "net" => fields::read(&mut plan.net, rest)?,

@@ -346,7 +346,8 @@ fn the_section_node_needs_version_2_and_a_cluster_of_the_engine() {
     use crate::model::plan::FullPlan;
     let text = "plan 2\nscenario raft-3\nseed 0x0\nnode plain backlog_max=4 apply_us=9\n";
     let mut plan: FullPlan = text.parse().unwrap();
-    assert_eq!(plan.to_string(), text);
+    assert_eq!(plan.to_string(), text.replace("plan 2", "plan 3"));
+    assert_eq!(plan.to_string().parse().as_ref(), Ok(&plan));
     plan.node = Default::default();
     assert_eq!(plan.to_string(), "plan 1\nscenario raft-3\nseed 0x0\n");
     assert_eq!("plan 2\nscenario raft-3".parse(), Ok(plan.base));
