@@ -187,11 +187,12 @@ fn a_probe_that_waits_for_a_sync_is_not_sent_again() {
         let plan = plan.parse().unwrap();
         let trace = Runner::new(None).run_here(&plan, &options).trace.unwrap();
         let mut sends = std::collections::BTreeMap::new();
-        for line in trace
+        let (_, while_slow) = trace.split_once("s3 n3: disk").expect("the step");
+        for line in while_slow
             .lines()
             .filter(|line| line.contains(" n3 append term="))
         {
-            let entries = line.rsplit(' ').next().filter(|last| last.contains(".."));
+            let entries = line.rsplit(' ').next().filter(|last| last.contains('/'));
             *sends.entry(entries).or_insert(0) += u32::from(entries.is_some());
         }
         sends.into_values().max().unwrap()

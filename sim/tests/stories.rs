@@ -60,8 +60,9 @@ fn check_course(plan: &FullPlan, expected: &[Expected]) {
     }
 }
 
-/// Runs the story `name` and checks its trace. The insta snapshot shows only these `members`, and
-/// file operations only if a fault hit them or their line contains `files`.
+/// Runs the story `name` and checks its trace. The insta snapshot shows these `members`, and the saves
+/// and purges of the others. It has file operations only if a fault hit them or their line contains
+/// `files`.
 #[track_caller]
 fn check(name: &str, expected: &[Expected], members: &[&str], files: Option<&str>) {
     let plan = story(name);
@@ -159,7 +160,7 @@ fn is_shown(line: &str, members: &[&str], files: Option<&str>) -> bool {
     // Only file operations have a number, like `.3`, after the time and the node.
     let op_number = line.split_whitespace().nth(2).unwrap_or_default();
     if !members.contains(&first) {
-        return false;
+        return ["saved", "purged"].contains(&verb);
     }
     if op_number.starts_with('.') {
         let named = files.is_some_and(|name| line.contains(name));
@@ -278,8 +279,8 @@ fn save_during_transfer() {
     check(
         "save-during-transfer",
         &expected,
-        &["n1", "n3"],
-        Some("snapshot"),
+        &["n3"],
+        Some("-> snapshot"),
     );
 }
 
