@@ -201,13 +201,100 @@ fn a_missing_sync_is_no_cause_unless_the_power_cut_lost_its_operation() {
     ] {
         let mut report = kept_run(name);
         assert_ne!(story_in(&report).fix, "", "{name}");
-        for line in &mut report.walkthrough.as_mut().unwrap().events {
-            if let TraceEvent::PowerCut(cut) = &mut line.record.event {
-                cut.fates.clear();
-            }
-        }
+        forget_fates(&mut report);
         assert_eq!(story_in(&report).fix, "", "{name}");
     }
+}
+
+/// No power cut of the plan is needed for these verdicts: a check makes one on a copy of the disk.
+#[test]
+fn a_verdict_on_a_copy_names_the_unsynced_operation_that_it_rests_on() {
+    for (bug, step, verdict, mistake) in [
+        (
+            "snapshot-renamed-before-sync",
+            "save upto=1",
+            "a power cut could leave",
+            "n1 renames `snapshot.tmp` to `snapshot`, and has not synced that write.",
+        ),
+        (
+            "snapshot-name-not-synced",
+            "save upto=1",
+            "a power cut could leave",
+            "`snapshot` gets its name, and n1 does not sync the directory.",
+        ),
+        (
+            "hard-state-not-synced",
+            "hard_state term=2",
+            "on a copy of the disk",
+            "n1 reports term 2 as durable. That write was not synced.",
+        ),
+    ] {
+        let plan = format!(
+            "plan 4\nscenario store\nhost audits\ns1 append 1/1:8\ns2 {step}\ns3 cut keep=none"
+        );
+        let mut report = run_traced(&plan.parse::<FullPlan>().unwrap(), bug);
+        let story = story_in(&report);
+        let marked = story.notes.iter().find(|note| note.tone == Tone::Mistake);
+        assert_eq!(marked.map(|note| &*note.text), Some(mistake), "{story:#?}");
+        let detail = &report.violation.as_ref().unwrap().detail;
+        assert!(detail.contains(verdict), "{detail}");
+        forget_fates(&mut report);
+        assert_eq!(story_in(&report).fix, "", "{bug}");
+    }
+}
+
+/// A member does not refuse such a file, but sets it aside in its next open.
+#[test]
+fn a_file_that_is_set_aside_is_shown_with_its_last_changes() {
+    let plan = "plan 1\nscenario raft-3\ncluster nodes=2 snapshot_every=10 duration_ms=1500\n\
+                s1 crash n1 op=sync_dir nth=1 during=snapshot-save point=after down=0 keep=none";
+    let mut report = run_traced(
+        &plan.parse::<Plan>().unwrap(),
+        "snapshot-renamed-before-sync",
+    );
+    let story = story_in(&report);
+    assert_eq!(
+        story.finding,
+        "After a power cut, n1 found `snapshot` corrupt."
+    );
+    assert!(
+        story.reason.contains("before its bytes were synced"),
+        "{story:#?}"
+    );
+    forget_fates(&mut report);
+    let story = story_in(&report);
+    assert_eq!(story.reason, "");
+    for change in [
+        "at 0 of `snapshot.tmp`",
+        "renames `snapshot.tmp` to `snapshot`",
+    ] {
+        let is_shown = story.notes.iter().any(|note| note.text.contains(change));
+        assert!(is_shown, "{change}: {story:#?}");
+    }
+}
+
+#[test]
+fn a_story_of_a_stalled_member_shows_the_last_message_each_way() {
+    let story = story_of("transfer-not-resumed", "missed-purge", 1);
+    for start in ["n1 sends `snapshot ", "n3 sends `"] {
+        let is_shown = |note: &Note| note.text.starts_with(start) && note.text.contains(". It ");
+        assert!(story.notes.iter().any(is_shown), "{start}: {story:#?}");
+    }
+}
+
+#[test]
+fn a_fault_that_hits_nothing_is_not_cited() {
+    let faults_with = |step: &str| {
+        let plan = format!(
+            "plan 1\nscenario raft-3\ncluster nodes=1 duration_ms=500\nworkload clients=0\n\
+             s1 @100 {step}\ns2 @450 crash n1 op=* nth=0 point=before down=0 keep=none"
+        );
+        let report = run_traced(&plan.parse::<Plan>().unwrap(), "hard-state-not-synced");
+        let notes = story_in(&report).notes;
+        notes.iter().filter(|note| note.tone == Tone::Fault).count()
+    };
+    assert_eq!(faults_with("partition n1 for=100"), 1, "n1 has no peer");
+    assert_eq!(faults_with("slow n1 factor=2 for=300"), 2);
 }
 
 /// These bugs are omissions, so no event is the cause. The story says what should have happened.
@@ -279,7 +366,7 @@ fn the_write_of_the_lost_data_is_blamed() {
 #[test]
 fn a_new_file_is_not_taken_for_an_overwritten_one() {
     for (bug, scenario, seed) in [
-        ("identity-reused", "membership-5", 1),
+        ("identity-reused", "repair", 1),
         ("nothing-hidden", STORE, 8),
     ] {
         let reason = story_of(bug, scenario, seed).reason;
@@ -327,6 +414,15 @@ fn a_story_shows_the_faults_installs_and_last_open_of_the_failing_member() {
             notes.iter().any(|note| note.text.contains(part)),
             "{part}: {notes:#?}"
         );
+    }
+}
+
+/// No power cut of the trace reports a loss any more.
+fn forget_fates(report: &mut RunReport) {
+    for line in &mut report.walkthrough.as_mut().unwrap().events {
+        if let TraceEvent::PowerCut(cut) = &mut line.record.event {
+            cut.fates.clear();
+        }
     }
 }
 

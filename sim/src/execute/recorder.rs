@@ -197,7 +197,7 @@ impl Recorder {
         };
         let end = Position::new(meta.last_term, meta.last_index);
         let stored = durable_snapshot(disk);
-        self.fact(
+        let is_violated = self.fact(
             node,
             Fact::HasSnapshot {
                 end,
@@ -205,6 +205,15 @@ impl Recorder {
                 sessions_max,
             },
         );
+        let is_lost = stored.is_none_or(|snapshot| snapshot.end != end);
+        if is_violated
+            && is_lost
+            && let Some(walkthrough) = &mut self.walkthrough
+        {
+            let (cut, rows) = power_cut_with_rows(&disk.fork(), &Fates::Lose);
+            walkthrough.keep_fates(rows);
+            walkthrough.fail_next_record_by(cut);
+        }
     }
 
     pub(crate) fn exempt(&mut self, exemption: Exemption) {

@@ -247,6 +247,10 @@ impl StepEffects {
         self.effective.extend(ids);
     }
 
+    pub fn has_had_effect(&self, id: u32) -> bool {
+        self.effective.contains(&id)
+    }
+
     /// `full_steps` are those in force on the record's machine, in a cluster.
     pub fn record(&mut self, record: &Record, full_steps: &BTreeSet<u32>) {
         match &record.event {

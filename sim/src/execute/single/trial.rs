@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use afterimage_disk::__private::power_cut_with_rows;
 use afterimage_engine::__private::MemberStore;
 use afterimage_engine::format::parse_segment_name;
 use afterimage_engine::fs::Fs;
@@ -25,7 +26,7 @@ use crate::disk::{Fates, OpKind, OpRecord, SimFs};
 use crate::execute::engine::DIR;
 use crate::execute::env::SimEnv;
 use crate::model::plan::{NODE, NodeSetup};
-use crate::model::trace::Contents;
+use crate::model::trace::{Complaint, Contents};
 use crate::rng::SimRng;
 
 const READS_OF_A_BAD_FILE: u32 = 12;
@@ -40,6 +41,8 @@ pub(super) struct Trial<'a> {
     pub options: Options,
     pub snapshot_bytes: u64,
     pub began_alone: bool,
+    /// Those of the power cut, if it has met the copy unchanged.
+    fates: Option<Fates>,
 }
 
 impl Single {
@@ -74,6 +77,7 @@ impl Single {
             options: store_options(&self.plan),
             snapshot_bytes: NodeSetup::default().snapshot_bytes,
             began_alone: false,
+            fates: None,
         };
         // While a task runs, the files are ahead of the mirror.
         let is_idle = !up.is_stalled() && up.driver.save.is_none() && up.driver.install.is_none();
@@ -93,7 +97,21 @@ impl Single {
         } else {
             (CopyFault::PowerCut, trial.after_power_cut(loses_all))
         };
-        self.violate(probes::check_trial(fault, result));
+        let finding = probes::check_trial(fault, result);
+        let is_explained = finding.is_some()
+            && self.recorder.has_walkthrough()
+            && self.recorder.violation().is_none();
+        // Only a failure is worth the time for a report, so its power cut is repeated.
+        if let Some(fates) = trial.fates.take().filter(|_| is_explained) {
+            trial.copy = self.disk.fork();
+            let (cut, rows) = power_cut_with_rows(&trial.copy, &fates);
+            let opened = trial.open(NODE);
+            let contents = opened.and_then(|(store, _)| Contents::read(&store));
+            let walkthrough = self.recorder.walkthrough().expect("it was asked above");
+            walkthrough.keep_fates(rows);
+            walkthrough.fail_by_trial(NODE, cut, contents.map_err(|error| Complaint::of(&error)));
+        }
+        self.violate(finding);
     }
 }
 
@@ -154,16 +172,18 @@ impl Trial<'_> {
 
     fn after_power_cut(&mut self, loses_all: bool) -> Audited {
         let draw = self.rng.next_u64();
-        if !loses_all && draw % 12 == 1 {
+        let interrupts_opens = !loses_all && draw % 12 == 1;
+        if interrupts_opens {
             self.interrupt_open(OpKind::Rename, "log-");
             self.interrupt_open(OpKind::Unlink, "log-");
         }
-        self.copy
-            .power_cut_unreported(&if loses_all || draw.is_multiple_of(3) {
-                Fates::Lose
-            } else {
-                Fates::Random(draw)
-            });
+        let fates = if loses_all || draw.is_multiple_of(3) {
+            Fates::Lose
+        } else {
+            Fates::Random(draw)
+        };
+        self.copy.power_cut_unreported(&fates);
+        self.fates = (!interrupts_opens).then_some(fates);
         let (store, report) = self.open(NODE)?;
         if let Some(doubt) = MemberStore(&store).doubt() {
             return demand(

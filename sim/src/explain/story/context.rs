@@ -110,7 +110,7 @@ pub(super) fn tell_the_end(run: &History, violation: &Finding, omission: &str) -
 }
 
 /// Some checks run between events, so the text does not say that this event breaks the rule.
-fn symptom(run: &History, violation: &Finding) -> Note {
+pub(super) fn symptom(run: &History, violation: &Finding) -> Note {
     let action = action_note(run, run.failed_at).map_or_else(String::new, |note| note.text + " ");
     let text = format!("{action}The check of `{}` fails.", violation.rule);
     Note::new(run.failed_at, Tone::Symptom, text)

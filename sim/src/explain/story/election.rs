@@ -19,6 +19,53 @@ pub(super) fn election_notes(run: &History, node: NodeId, before: EventIndex) ->
     Election::last_won_by(run, node, before).map_or(Vec::new(), |election| election.notes(run))
 }
 
+/// The event before `before` in which `node` became a candidate in this term.
+pub(super) fn candidacy_at(
+    run: &History,
+    node: NodeId,
+    term: Term,
+    before: EventIndex,
+) -> Option<EventIndex> {
+    run.events_of(node, 0..before)
+        .last_that(|event| match event {
+            TraceEvent::Engine(Event::RoleChanged { role, term: t, .. }) => {
+                *role == Role::Candidate && *t == term
+            }
+            _ => false,
+        })
+}
+
+pub(super) fn candidacy_note(run: &History, node: NodeId, term: Term, at: EventIndex) -> Note {
+    let last = run.log(node, at).last();
+    let text = format!("n{node} asks for votes in term {term}. Its log ends at {last}.");
+    Note::new(at, Tone::Plain, text)
+}
+
+/// If the voter's log is more up to date than the candidate's: the mistake, at the request's arrival.
+pub(super) fn forbidden_vote(
+    run: &History,
+    voted_at: EventIndex,
+    candidate: NodeId,
+    candidates_last: EntryName,
+) -> Option<Note> {
+    let voter = run.node(voted_at)?;
+    // Entries compare by term first, as in Raft's rule.
+    let voters_last =
+        Some(run.log(voter, voted_at).last()).filter(|last| *last > candidates_last)?;
+    // A message is handled at the simulated instant of its arrival.
+    let request_at = run
+        .received(voter, 0..voted_at)
+        .last_that(|message| message.from == candidate)
+        .filter(|at| run.time_us(*at) == run.time_us(voted_at))?;
+    // The request is quoted because the candidate may have misstated its log.
+    let asked = run.message_text(run.sent_at(request_at)?)?;
+    let text = format!(
+        "n{voter} grants `{asked}`. Its own log reaches {voters_last}, n{candidate}'s only \
+         {candidates_last}: Raft forbids this vote."
+    );
+    Some(Note::new(request_at, Tone::Mistake, text).related_to([voted_at]))
+}
+
 pub(super) struct Election {
     pub winner: NodeId,
     pub term: Term,
@@ -32,14 +79,7 @@ pub(super) struct Election {
 impl Election {
     pub fn last_won_by(run: &History, winner: NodeId, before: EventIndex) -> Option<Election> {
         let (won_at, term) = run.elected(winner, before)?;
-        let is_candidacy = |event: &TraceEvent| match event {
-            TraceEvent::Engine(Event::RoleChanged { role, term: t, .. }) => {
-                *role == Role::Candidate && *t == term
-            }
-            _ => false,
-        };
-        let candidacy = run.events_of(winner, 0..won_at).last_that(is_candidacy);
-        let began_at = candidacy.unwrap_or(won_at);
+        let began_at = candidacy_at(run, winner, term, won_at).unwrap_or(won_at);
         let votes = run.votes_for(winner, term, began_at..won_at);
         Some(Election {
             winner,
@@ -81,10 +121,7 @@ impl Election {
     }
 
     pub fn candidacy(&self, run: &History) -> Note {
-        let Election { winner, term, .. } = *self;
-        let last = run.log(winner, self.began_at).last();
-        let text = format!("n{winner} asks for votes in term {term}. Its log ends at {last}.");
-        Note::new(self.began_at, Tone::Plain, text)
+        candidacy_note(run, self.winner, self.term, self.began_at)
     }
 
     /// The votes that Raft forbids, from voters that have `entry` in a log that is more up to date
@@ -102,25 +139,10 @@ impl Election {
             let voted_at = run
                 .events_of(voter, self.began_at..arrived_at)
                 .last_that(is_vote)?;
-            let log = run.log(voter, voted_at);
-            let voters_last = log.last();
-            // Entries compare by term first, as in Raft's rule.
-            if voters_last <= winners_last || !log.has(entry) {
-                return None;
-            }
-            // The vote request: a message is handled at the simulated instant of its arrival.
-            let request = run
-                .received(voter, 0..voted_at)
-                .last_that(|message| message.from == winner)
-                .filter(|at| run.time_us(*at) == run.time_us(voted_at));
-            // The request is quoted because the winner may have misstated its log.
-            let asked = run.message_text(run.sent_at(request?)?)?;
-            let text = format!(
-                "n{voter} grants `{asked}`. Its own log reaches {voters_last}, n{winner}'s only \
-                 {winners_last}: Raft forbids this vote."
-            );
-            let messages = request.into_iter().chain([arrived_at]);
-            Some(Note::new(voted_at, Tone::Mistake, text).related_to(messages))
+            let vote = forbidden_vote(run, voted_at, winner, winners_last)
+                .filter(|_| run.log(voter, voted_at).has(entry))?;
+            // The violation is a later event, so the mark can go on the vote itself.
+            Some(Note::new(voted_at, Tone::Mistake, vote.text).related_to([vote.at, arrived_at]))
         };
         let mut notes: Vec<Note> = self.votes.iter().filter_map(if_forbidden).collect();
         notes.sort_by_key(|note| note.at);

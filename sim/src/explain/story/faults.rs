@@ -10,7 +10,7 @@ use super::words::names;
 use super::{Note, Tone};
 use crate::disk::{FailTrigger, FaultKind, OpOutcome, OpRecord};
 use crate::explain::fate::Fate;
-use crate::model::plan::Loss;
+use crate::model::plan::{Loss, StoreOp};
 use crate::model::step_note::StepNote;
 use crate::model::trace::TraceEvent;
 use crate::model::trace::names::short;
@@ -43,8 +43,27 @@ pub(super) fn executed_steps<'a>(run: &History<'a>) -> impl Events<Executed<'a>>
 }
 
 pub(super) fn step_notes(run: &History) -> Vec<Note> {
-    let notes = executed_steps(run).filter_map(|(at, step)| step_note(run, at, &step));
+    let steps = executed_steps(run).filter(|(_, step)| !has_missed(run, step));
+    let notes = steps.filter_map(|(at, step)| step_note(run, at, &step));
     notes.collect()
+}
+
+/// Whether the step is a fault that has hit nothing, such as a partition that no message has met.
+/// A full disk is none of them: a member also acts on the space that it measures.
+pub(super) fn has_missed(run: &History, step: &Executed) -> bool {
+    let needs_a_target = matches!(
+        step.action,
+        Action::Crash { .. }
+            | Action::Partition { .. }
+            | Action::Lose { .. }
+            | Action::Slow { .. }
+            | Action::Pause { .. }
+            | Action::Evict { .. }
+            | Action::Store(StoreOp::Evict)
+    );
+    // Other members can notice a partition by their connections alone.
+    let is_of_engine = !run.is_foreign && !run.walkthrough.is_external;
+    needs_a_target && is_of_engine && !run.walkthrough.effects.has_had_effect(step.id)
 }
 
 fn step_note(run: &History, at: EventIndex, step: &Executed) -> Option<Note> {
@@ -136,15 +155,19 @@ fn step_note(run: &History, at: EventIndex, step: &Executed) -> Option<Note> {
     Some(Note::new(at, Tone::Fault, text))
 }
 
-/// The power cut in a trial recovery on a copy of the disk. That is no step of the plan.
+/// The power cut on a copy of the disk. That is no step of the plan.
 pub(super) fn power_cut_on_copy(run: &History) -> Option<Note> {
     let mut cuts = run.events(0..run.failed_at).pick(power_cut);
     let (at, _) = cuts.find(|(at, _)| run.is_on_copy(*at))?;
     let (node, losses) = (run.node(at)?, losses(&run.walkthrough.fates_at(at)));
-    let text = format!(
-        "The simulator tries the same open on a copy of n{node}'s disk, and cuts the power there. \
-         {losses}"
-    );
+    let text = if run.is_on_copy(at - 1) {
+        format!(
+            "The simulator tries the same open on a copy of n{node}'s disk, and cuts the power \
+             there. {losses}"
+        )
+    } else {
+        format!("The simulator cuts the power on a copy of n{node}'s disk. {losses}")
+    };
     Some(Note::new(at, Tone::Fault, text))
 }
 
@@ -154,7 +177,8 @@ fn power_cut_note(run: &History, node: NodeId, step_at: EventIndex) -> Option<No
     let previous = run.latest(node, step_at, power_cut);
     let immediate = previous.filter(|(at, _)| run.time_us(*at) == run.time_us(step_at));
     let later = run.events_of(node, step_at..run.failed_at + 1);
-    let (at, _) = immediate.or_else(|| later.pick(power_cut).next())?;
+    let mut later = later.pick(power_cut).filter(|(at, _)| !run.is_on_copy(*at));
+    let (at, _) = immediate.or_else(|| later.next())?;
     let text = format!(
         "The power of n{node} is cut. {}",
         losses(&run.walkthrough.fates_at(at))

@@ -1,17 +1,20 @@
-//! Explains failed runs in which an election went wrong: two leaders of one term, or a leader without
-//! a committed entry.
+//! Explains failed runs in which an election went wrong: two leaders of one term, a vote for an
+//! outdated log, or a leader without a committed entry.
 
 use afterimage_engine::{Event, NodeId, Term};
 
 use super::commits::commit_notes;
-use super::election::{Election, election_notes};
+use super::election::{Election, candidacy_at, candidacy_note, election_notes, forbidden_vote};
 use super::explanation::{Cause, Explanation};
-use super::history::{Events, History};
+use super::history::{EventIndex, Events, History};
 use super::words::names;
 use super::{Note, Tone};
 use crate::model::member::Claim;
 use crate::model::trace::TraceEvent;
 use crate::model::trace::names::EntryName;
+
+const COMPARE_LOGS: &str =
+    "Vote only for a candidate whose log is at least as up to date as the voter's.";
 
 /// The node `second` became the leader of a term that had one already.
 pub(super) fn explain_two_leaders(
@@ -72,7 +75,7 @@ pub(super) fn explain_incomplete_leader(
     let election = Election::last_won_by(run, node, run.failed_at + 1)?;
     let mut notes = commit_notes(run, entry, run.failed_at);
     notes.extend(election.notes(run));
-    notes.push(candidacy_without(run, &election, entry).unwrap_or_else(|| election.candidacy(run)));
+    notes.push(with_lost_message(run, election.candidacy(run), entry));
     let text = format!(
         "n{node} leads term {}, and does not have {entry}.",
         election.term
@@ -97,7 +100,7 @@ pub(super) fn explain_incomplete_leader(
                 "{} had voted for it, although {logs} more up to date.",
                 names(&voters)
             ),
-            fix: "Vote only for a candidate whose log is at least as up to date as the voter's.",
+            fix: COMPARE_LOGS,
             notes: forbidden,
         }),
         notes,
@@ -105,12 +108,51 @@ pub(super) fn explain_incomplete_leader(
     })
 }
 
-/// The note about the candidacy, if a message with `entry` for the candidate was lost.
-fn candidacy_without(run: &History, election: &Election, entry: EntryName) -> Option<Note> {
-    let mut note = election.candidacy(run);
+/// The engine's `voter` has voted for a candidate whose log is behind. `None` unless the two logs
+/// prove that.
+pub(super) fn explain_forbidden_vote(run: &History, voter: NodeId) -> Option<Explanation> {
+    let TraceEvent::Engine(Event::Voted { term, candidate }) = *run.event(run.failed_at) else {
+        return None;
+    };
+    if run.nodes().any(|node| run.was_damaged(node)) {
+        return None;
+    }
+    let began_at = candidacy_at(run, candidate, term, run.failed_at)?;
+    let candidates_last = run.log(candidate, began_at).last();
+    let mistake = forbidden_vote(run, run.failed_at, candidate, candidates_last)?;
+    let entry = run.log(voter, run.failed_at).last();
+    let mut notes = commit_notes(run, entry, run.failed_at);
+    let candidacy = candidacy_note(run, candidate, term, began_at);
+    notes.push(with_lost_message(run, candidacy, entry));
+    let text =
+        format!("n{candidate} has the vote of n{voter} in term {term}, and does not have {entry}.");
+    notes.push(Note::new(run.failed_at, Tone::Symptom, text));
+    Some(Explanation {
+        finding: format!("n{candidate} got a vote without entry {entry}."),
+        cause: Some(Cause {
+            reason: format!("n{voter} had voted for it, although its own log was more up to date."),
+            fix: COMPARE_LOGS,
+            notes: vec![mistake],
+        }),
+        notes,
+        entry: Some(entry),
+    })
+}
+
+/// Adds to the note about a candidacy that a message with `entry` for the candidate was lost, if so.
+fn with_lost_message(run: &History, mut candidacy: Note, entry: EntryName) -> Note {
+    let Some(dropped_at) = lost_message(run, candidacy.at, entry) else {
+        return candidacy;
+    };
+    candidacy.text += &format!(" A message that carried {entry} to it was lost.");
+    candidacy.related_to([dropped_at])
+}
+
+fn lost_message(run: &History, candidacy_at: EventIndex, entry: EntryName) -> Option<EventIndex> {
+    let candidate = run.node(candidacy_at)?;
     let (appended_at, leader) = run.first_append(entry)?;
     let carries_entry = |event: &TraceEvent| match event {
-        TraceEvent::Sent(sent) if sent.to == election.winner => {
+        TraceEvent::Sent(sent) if sent.to == candidate => {
             matches!(sent.claim, Claim::Leads(_, Some(last)) if last >= entry.index)
         }
         _ => false,
@@ -120,6 +162,5 @@ fn candidacy_without(run: &History, election: &Election, entry: EntryName) -> Op
     let (dropped_at, _) = run.events(sent_at..run.failed_at).find(|(at, event)| {
         matches!(event, TraceEvent::Dropped { .. }) && run.sent_at(*at) == Some(sent_at)
     })?;
-    note.text += &format!(" A message that carried {entry} to it was lost.");
-    Some(note.related_to([dropped_at]))
+    Some(dropped_at)
 }

@@ -156,10 +156,16 @@ pub(super) fn suspects(walkthrough: &Walkthrough, story: &Story, plan: &Plan) ->
 /// Chooses by the exact rule. Another rule under the same invariant checks something else, even if it
 /// fails at the same kind of event.
 fn explain(run: &History, violation: &Finding) -> Option<Explanation> {
-    let RuleId::Invariant(invariant) = violation.rule else {
-        return None;
-    };
     let node = run.node(run.failed_at);
+    let invariant = match violation.rule {
+        RuleId::Invariant(invariant) => invariant,
+        RuleId::VoteEvidence => return leaders::explain_forbidden_vote(run, node?),
+        RuleId::SnapshotStored => return recovery::explain_unstored_snapshot(run, node?),
+        RuleId::AlwaysRecoverable | RuleId::DoubtExplained | RuleId::SetAsideExplained => {
+            return recovery::explain(run, violation);
+        }
+        _ => return None,
+    };
     let won_term = run.event(run.failed_at).leads();
     match invariant {
         Invariant::FreshReads | Invariant::Linearizable if run.is_foreign => {

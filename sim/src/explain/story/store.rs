@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::faults::{Executed, executed_steps, io_error_note, losses};
+use super::faults::{Executed, executed_steps, has_missed, io_error_note, losses};
 use super::history::{EventIndex, History};
 use super::{Note, Tone};
 use crate::execute::single::ABANDONED;
@@ -20,7 +20,7 @@ pub(super) fn step_notes(run: &History) -> Vec<Note> {
         .map(|(at, step)| (step.id, at))
         .collect();
     let steps = executed_steps(run)
-        .filter(|(at, step)| last_at[&step.id] == *at)
+        .filter(|(at, step)| last_at[&step.id] == *at && !has_missed(run, step))
         .filter_map(|(at, step)| step_note(run, at, &step));
     let stops = (0..=run.failed_at).filter_map(|at| stop_note(run, at));
     stops.chain(steps).collect()

@@ -1,4 +1,5 @@
-//! The events that show a cluster without progress: stalls, candidacies and repeated messages.
+//! The events that show a cluster without progress: stalls, candidacies, and the messages on the link
+//! between the leader and the member that is behind.
 
 use std::collections::BTreeMap;
 
@@ -59,8 +60,10 @@ pub(super) fn context(run: &History, node: NodeId) -> Vec<Note> {
     };
     let mut notes: Vec<Note> = kinds.into_iter().filter_map(last_of_kind).collect();
     if let Some((since, leader)) = last_leader(run) {
-        notes.extend(most_repeated(run, leader, node, since));
-        notes.extend(most_repeated(run, node, leader, since));
+        for (from, to) in [(leader, node), (node, leader)] {
+            notes.extend(last_message(run, from, to));
+            notes.extend(most_repeated(run, from, to, since));
+        }
     }
     notes
 }
@@ -76,14 +79,45 @@ fn last_leader(run: &History) -> Option<(EventIndex, NodeId)> {
     Some((healed_at.unwrap_or(won_at), run.node(won_at)?))
 }
 
-/// Ignores heartbeats.
+/// Heartbeats and greetings go on while nothing else does.
+fn is_exchange_with(event: &TraceEvent, to: NodeId) -> bool {
+    let TraceEvent::Sent(sent) = event else {
+        return false;
+    };
+    let kind = sent.message.kind();
+    sent.to == to && !kind.starts_with("heartbeat") && kind != "hello"
+}
+
+fn last_message(run: &History, from: NodeId, to: NodeId) -> Option<Note> {
+    let events = run.events_of(from, 0..run.failed_at);
+    let at = events.last_that(|event| is_exchange_with(event, to))?;
+    let text = format!(
+        "n{from} sends {}, its last message there besides heartbeats and greetings.{}",
+        run.message(at)?,
+        fate(run, at)
+    );
+    Some(Note::new(at, Tone::Plain, text))
+}
+
+/// What became of the message that is sent in this event. Empty while it is on its way.
+fn fate(run: &History, sent_at: EventIndex) -> String {
+    let mut fate = String::new();
+    for (at, event) in run.events(sent_at..run.failed_at) {
+        match event {
+            _ if run.sent_at(at) != Some(sent_at) => {}
+            TraceEvent::Delivered { .. } => return " It arrives.".to_owned(),
+            // A duplicate may still arrive.
+            TraceEvent::Dropped { why, .. } => fate = format!(" It is dropped: `{why}`."),
+            _ => {}
+        }
+    }
+    fate
+}
+
 fn most_repeated(run: &History, from: NodeId, to: NodeId, since: EventIndex) -> Option<Note> {
     let mut sends_by_text: BTreeMap<&str, Vec<EventIndex>> = BTreeMap::new();
     for (at, event) in run.events_of(from, since..run.failed_at) {
-        if let TraceEvent::Sent(sent) = event
-            && sent.to == to
-            && !sent.message.kind().starts_with("heartbeat")
-        {
+        if is_exchange_with(event, to) {
             sends_by_text.entry(run.text(at)).or_default().push(at);
         }
     }
@@ -93,10 +127,11 @@ fn most_repeated(run: &History, from: NodeId, to: NodeId, since: EventIndex) -> 
     let sends = repeated.max_by_key(|sends| (sends.len(), sends.last()))?;
     let at = *sends.last()?;
     let text = format!(
-        "n{from} sends {} for the {} time in {} ms.",
+        "n{from} sends {} for the {} time in {} ms.{}",
         run.message(at)?,
         ordinal(sends.len() as u64),
-        run.ms_between(sends[0], at)
+        run.ms_between(sends[0], at),
+        fate(run, at)
     );
     Some(Note::new(at, Tone::Plain, text))
 }

@@ -3,7 +3,7 @@
 //! durable, and the disk reports that it lost that very operation.
 
 use afterimage_engine::format::parse_segment_name;
-use afterimage_engine::{Event, NodeId};
+use afterimage_engine::{Event, Index, NodeId};
 
 use super::explanation::Cause;
 use super::history::{EventIndex, Events, FileNumber, History, appended, power_cut, syncs};
@@ -64,13 +64,18 @@ impl Acknowledgement {
 
     /// The latest snapshot, if `found` lacks it.
     pub fn of_lost_snapshot(run: &History, node: NodeId, found: &Contents) -> Option<Self> {
+        Self::of_snapshot_after(run, node, found.snapshot_index())
+    }
+
+    /// The latest snapshot, if it ends after this index.
+    pub fn of_snapshot_after(run: &History, node: NodeId, index: Index) -> Option<Self> {
         let (reported_at, meta) = run.latest(node, run.failed_at, |event| match event {
             TraceEvent::Engine(
                 Event::SnapshotSaved { meta } | Event::SnapshotInstalled { meta, .. },
             ) => Some(meta),
             _ => None,
         })?;
-        (found.snapshot_index() < meta.last_index).then(|| Acknowledgement {
+        (index < meta.last_index).then(|| Acknowledgement {
             node,
             data: format!("the snapshot up to {}/{}", meta.last_term, meta.last_index),
             requested_at: 0,
@@ -227,13 +232,21 @@ pub(super) struct TracedFile<'a> {
     created_at: EventIndex,
     named_at: EventIndex,
     naming: &'a OpRecord,
+    /// Its operations are followed up to this event.
+    end: EventIndex,
 }
 
 impl<'a> TracedFile<'a> {
-    /// The last file that got this path. `None` if a power cut has undone that.
-    pub fn at_path(run: &'a History<'a>, node: NodeId, path: &str) -> Option<Self> {
-        Self::last_named(run, node, run.failed_at, &|op| new_path(op) == path)
+    /// The last file that got this path before the event `end`. `None` if a power cut has undone that.
+    pub fn at_path(
+        run: &'a History<'a>,
+        node: NodeId,
+        path: &str,
+        end: EventIndex,
+    ) -> Option<Self> {
+        Self::last_named(run, node, end, &|op| new_path(op) == path)
             .filter(|file| file.undone_at(file.named_at).is_none())
+            .map(|file| TracedFile { end, ..file })
     }
 
     fn last_named(
@@ -256,13 +269,12 @@ impl<'a> TracedFile<'a> {
                 .last_that(|op| op.kind == OpKind::Create && op.file == naming.file)?,
             named_at,
             naming,
+            end: run.failed_at,
         })
     }
 
     pub fn operations(&self) -> impl Events<&'a OpRecord> {
-        let all = self
-            .run
-            .operations(self.node, self.created_at..self.run.failed_at);
+        let all = self.run.operations(self.node, self.created_at..self.end);
         all.filter(|(_, op)| op.file == Some(self.number))
     }
 
@@ -271,7 +283,7 @@ impl<'a> TracedFile<'a> {
         self.early_rename().or_else(|| self.early_acknowledgement())
     }
 
-    fn early_rename(&self) -> Option<Cause> {
+    pub fn early_rename(&self) -> Option<Cause> {
         let TracedFile {
             run,
             node,
@@ -326,7 +338,7 @@ impl<'a> TracedFile<'a> {
         })
     }
 
-    fn name(&self) -> String {
+    pub fn name(&self) -> String {
         short(new_path(self.naming)).into_owned()
     }
 
@@ -349,7 +361,7 @@ impl<'a> TracedFile<'a> {
         let TraceEvent::Disk(op) = self.run.event(at) else {
             return None;
         };
-        let later = self.run.events_of(self.node, at..self.run.failed_at);
+        let later = self.run.events_of(self.node, at..self.run.failed_at + 1);
         let (cut_at, _) = later.pick(power_cut).next()?;
         let names = [short(&op.path).into_owned(), self.name()];
         Fate::lost(&self.run.walkthrough.fates_at(cut_at))

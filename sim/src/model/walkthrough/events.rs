@@ -1,7 +1,7 @@
 //! Collects the events of a simulated run while it goes on, for `story` and `data`.
 //!
-//! A *copy* is a clone of a node's disk on which `recovery_probe.rs` repeats a recovery. Its result
-//! is the event `Reopened`.
+//! A *copy* is a clone of a node's disk on which a check cuts the power, or repeats a recovery. The
+//! result of an open there is the event `Reopened`.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +9,12 @@ use afterimage_disk::__private::{Callers, FateRow};
 use afterimage_engine::NodeId;
 
 use super::calls::Calls;
+use crate::disk::CrashReport;
 use crate::model::RuleId;
 use crate::model::idle_steps::StepEffects;
 use crate::model::step_note::StepNote;
 use crate::model::trace::text::line;
-use crate::model::trace::{Record, Style, TraceEvent};
+use crate::model::trace::{Complaint, Contents, Record, Style, TraceEvent};
 
 /// A detail of an event that is not in its record, because only explanations need it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,7 +23,7 @@ pub enum About {
     Message(u64),
     /// This node answered the client.
     AnsweredBy(NodeId),
-    /// It happened on a copy of the node's disk, on which recovery was tried again.
+    /// It happened on a copy of the node's disk.
     Copy,
 }
 
@@ -61,6 +62,8 @@ pub struct Walkthrough {
     about: Option<About>,
     /// The events on the latest copy, held back until its `Reopened` record arrives.
     copy: Vec<TraceEvent>,
+    /// The power cut on a copy that refutes the next record.
+    refuting_cut: Option<CrashReport>,
     /// The event that broke a rule.
     pub(crate) broken_at: Option<usize>,
     pub(crate) broken_rule: Option<RuleId>,
@@ -116,9 +119,33 @@ impl Walkthrough {
                 text: without_margin(&line, record),
             });
         }
+        let refuting_cut = self.refuting_cut.take().map(TraceEvent::PowerCut);
         if broken && self.broken_at.is_none() {
+            self.events
+                .extend(refuting_cut.and_then(|cut| line_of_copy(record, cut)));
             self.broken_at = self.events.len().checked_sub(1);
         }
+    }
+
+    /// The next record breaks a rule because of what this power cut on a copy loses.
+    pub(crate) fn fail_next_record_by(&mut self, cut: CrashReport) {
+        self.refuting_cut = Some(cut);
+    }
+
+    /// A rule is broken by what an open finds after this power cut on a copy. No record says so.
+    pub(crate) fn fail_by_trial(
+        &mut self,
+        node: NodeId,
+        cut: CrashReport,
+        contents: Result<Contents, Complaint>,
+    ) {
+        let reopened = Record {
+            time_us: self.events.last().map_or(0, |line| line.record.time_us),
+            node: Some(node),
+            event: TraceEvent::Reopened { contents },
+        };
+        self.on_a_copy(vec![TraceEvent::PowerCut(cut)]);
+        self.record(&reopened, /* broken */ true);
     }
 
     pub(crate) fn keep_fates(&mut self, rows: Vec<FateRow>) {
@@ -160,11 +187,11 @@ impl Walkthrough {
     }
 }
 
-/// The line for an event on a copy. It gets the time and the node of `reopened`.
-fn line_of_copy(reopened: &Record, event: TraceEvent) -> Option<TraceLine> {
+/// The line for an event on a copy. It gets the time and the node of `beside`.
+fn line_of_copy(beside: &Record, event: TraceEvent) -> Option<TraceLine> {
     let record = Record {
         event,
-        ..reopened.clone()
+        ..beside.clone()
     };
     let line = line(&record, &Style::CLUSTER)?;
     Some(TraceLine {
