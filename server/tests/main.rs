@@ -6,6 +6,7 @@ mod backups;
 mod cluster;
 mod comparing;
 mod crowding;
+mod fake_peer;
 mod founding;
 mod golden;
 mod insight;

@@ -8,10 +8,13 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::cluster::{Cluster, PATIENCE};
+use crate::cluster::{Cluster, PATIENCE, Port};
+use crate::fake_peer::FakePeer;
 use crate::logs;
 
 const ID: NodeId = NodeId(1);
+/// The start of a handshake with node 1.
+const HELLO: &[u8] = b"aftrimge\x06\x04test\x01";
 /// The field `Format` alone.
 pub const ORIGIN: &[u8] = &[5, 1, 2];
 
@@ -21,15 +24,16 @@ pub fn frame(payload: &[u8]) -> Vec<u8> {
 
 /// The handshake with node 1 of a client, or of this peer, which has no founders.
 pub fn hello(peer: Option<u8>) -> Vec<u8> {
-    // Nothing can listen on port 0, so the server's answers to the peer go nowhere.
-    let of_peer = |id| [&[1, id, 11][..], b"127.0.0.1:0", ORIGIN].concat();
-    let from = peer.map_or(vec![0], of_peer);
-    frame(&[b"aftrimge\x06\x04test\x01", &from[..]].concat())
+    match peer {
+        // Nothing can listen on port 0, so the server's answers to the peer go nowhere.
+        Some(id) => peer_hello(id, "127.0.0.1:0"),
+        None => frame(&[HELLO, &[0]].concat()),
+    }
 }
 
-/// A peer's frame with a message of Raft: its term, its kind and its values.
-pub fn message(bytes: &[u8]) -> Vec<u8> {
-    frame(&[&[1], bytes].concat())
+pub fn peer_hello(id: u8, address: &str) -> Vec<u8> {
+    let from = [1, id, address.len() as u8];
+    frame(&[HELLO, &from, address.as_bytes(), ORIGIN].concat())
 }
 
 /// The reasons for which the servers on this thread have closed connections.
@@ -77,7 +81,9 @@ async fn bad_input_closes_only_its_connection() {
     client.propose("a").await.unwrap();
 
     let as_client = |bytes: &[u8]| [&hello(None), bytes].concat();
-    let as_peer = |bytes: &[u8]| [&hello(Some(9)), bytes].concat();
+    let peer = FakePeer::meet(9, Port::new().listen(), &cluster.address(ID)).await;
+    let as_peer = |bytes: &[u8]| [&peer.hello(), bytes].concat();
+    let message = |bytes: &[u8]| peer.message(bytes);
     let cases = [
         (
             b"GET / HTTP/1.1\r\n\r\n".to_vec(),
@@ -111,6 +117,11 @@ async fn bad_input_closes_only_its_connection() {
                 b"\x01\x04\0\0\0\x80\x80\x80\x80\x80\x80\x80\x80\x40",
             )),
             "can't be decoded",
+        ),
+        // A heartbeat without an envelope.
+        (
+            as_peer(&frame(&[1, 1, 7, 0, 0])),
+            "its attachment or its history is invalid",
         ),
         // These are decoded, and would break assertions of the node. It leads in term 1.
         (

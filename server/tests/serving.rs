@@ -5,7 +5,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
 use crate::cluster::Cluster;
-use crate::refusing::{ORIGIN, frame, hello, message};
+use crate::fake_peer::FakePeer;
 
 #[tokio::test]
 async fn commands_survive_the_leader_and_a_restart_of_all() {
@@ -95,17 +95,6 @@ async fn a_leader_without_a_quorum_does_not_say_that_a_member_is_gone() {
 async fn a_follower_that_does_not_read_stalls_nobody() {
     let mut cluster = Cluster::stopped(3);
     let (leader, slow) = (NodeId(1), cluster.ports[&NodeId(3)].listen());
-    tokio::spawn(async move {
-        let mut unread = Vec::new();
-        loop {
-            let (mut stream, _) = slow.accept().await.unwrap();
-            stream
-                .write_all(&frame(&[&[2, 6], ORIGIN].concat()))
-                .await
-                .unwrap();
-            unread.push(stream);
-        }
-    });
     for id in [2, 1].map(NodeId) {
         let mut config = cluster.config(id);
         // The leader must keep its term, even if the machine stalls.
@@ -117,17 +106,18 @@ async fn a_follower_that_does_not_read_stalls_nobody() {
     let mut client = Client::new(config).unwrap();
     client.propose(vec![1; 200_000]).await.unwrap();
     client.transfer_leadership(leader).await.unwrap();
+    let slow = FakePeer::meet(3, slow, &cluster.address(leader)).await;
     client.propose(vec![1; 200_000]).await.unwrap();
 
     // The follower accepts all before that entry. Each rejection then makes the leader send it again.
     let before = cluster.until(leader, |_| true).await;
     let (term, last) = (before.term.0 as u8, before.last_index.0 as u8);
-    let accepted = message(&[term, 5, last - 1]);
-    let rejected = |prev_index| message(&[term, 6, prev_index, last - 1, term]);
+    let accepted = slow.message(&[term, 5, last - 1]);
+    let rejected = |prev_index| slow.message(&[term, 6, prev_index, last - 1, term]);
     let answers = [accepted, rejected(last), rejected(last - 1).repeat(1000)].concat();
     let mut stream = TcpStream::connect(cluster.address(leader)).await.unwrap();
     stream
-        .write_all(&[hello(Some(3)), answers].concat())
+        .write_all(&[slow.hello(), answers].concat())
         .await
         .unwrap();
     let dropped = before.metrics.messages_dropped;
