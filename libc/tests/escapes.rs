@@ -204,7 +204,10 @@ fn a_scheduled_closure_changes_no_real_file_past_the_mount() {
         };
         let explore = mount.schedule_threads(explore.depth(1)).schedules(1);
         explore
-            .run(write, |_, _| Ok(drop(fs::read("/sim/a"))))
+            .run(write, |_, _| {
+                let _ = fs::read("/sim/a");
+                Ok(())
+            })
             .explored
             .failure
     };

@@ -77,10 +77,7 @@ pub fn search_from<'a>(
     budget.memory = Some(MemoryWatch::new(checking.limits));
     let expected = Expected::of(checking, recording).map_err(Trouble::Play)?;
     let end = finished(recording, profile).map_err(Trouble::Play)?;
-    let restarts = match comparison {
-        Some(Comparison::Observe { .. }) => Default::default(),
-        _ => restart_beside_leftovers(recording, &end, explore, checking, &budget)?,
-    };
+    let restarts = restart_beside_leftovers(recording, &end, explore, checking, &budget)?;
     let checker = Checker::new(explore, checking, expected, recording, &budget)?;
     let begun = checker.begin(&end);
     let blind_check = begun.and_then(|()| checker.oracle.probe(recording));
@@ -111,7 +108,6 @@ pub fn search_from<'a>(
         crash_recoveries(recording, explore, &checker, &explained)?;
     second.is_complete &= explained.sound.len() < SOUND_MAX;
     let caveats = checker.oracle.caveats(&explained.findings)?;
-    let opens_nothing = |omission: &Omission| matches!(omission, Omission::OpensNothing { .. });
     let blind_check = blind_check.filter(|_| !caveats.left_out.iter().any(opens_nothing));
     let omissions = (caveats.left_out.into_iter().chain(blind_check))
         .chain(hidden_states(recording, !old_or_new))
@@ -169,6 +165,11 @@ pub fn search_from<'a>(
         found,
         report,
     })
+}
+
+/// That gap is the cause of any that a probe of the check finds.
+fn opens_nothing(omission: &Omission) -> bool {
+    matches!(omission, Omission::OpensNothing { .. })
 }
 
 /// What a limit has kept out of the recording.

@@ -151,6 +151,10 @@ fn runnable<'c>(
 
 /// The locks come first.
 fn leftovers(recording: &Recording, explore: &Explore, checking: &Checking) -> Vec<Leftover> {
+    // With an observer, the whole test of later saves covers them.
+    if matches!(checking.comparison, Some(Comparison::Observe { .. })) {
+        return Vec::new();
+    }
     let is_only_restarted =
         checking.comparison.is_none() && matches!(explore.check, Check::Restart(_));
     let mut all = on_recorded_disk(recording);

@@ -459,7 +459,7 @@ fn the_work_that_outlives_the_program_is_recorded_or_named() {
         shell.script(
             "program",
             &format!("#!/bin/sh\n{SAVE}\nsave 1\n({later}) &\n"),
-        )
+        );
     };
     for recorder in super::recorders() {
         let options = format!(
