@@ -5,7 +5,6 @@
 use afterimage_disk::explain::GapClass;
 use afterimage_disk::numbers::{bytes_in_words, grouped, plural};
 
-use crate::capture::notes::Note;
 use crate::originals::named;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
@@ -31,8 +30,8 @@ pub(crate) enum Omission {
     )]
     Unsynced(u64),
     #[error(
-        "the rest of the program's background work: {}. Have the command stop them, or wait for them",
-        Note::Survivors
+        "the rest of the program's background work: some of its processes had not ended 3 s after its exit, \
+         and were killed. Have the command stop them, or wait for them"
     )]
     Survivors,
     #[error("the rest of the search: {0}")]
