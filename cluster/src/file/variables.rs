@@ -12,6 +12,8 @@ use super::interpolation::{Definitions, Variables, read_text, reference};
 
 /// A shorter value, such as `1` or `true`, would match unrelated text.
 const MASKED_CHARS_MIN: usize = 6;
+/// A shorter piece of a value at the edge of a packet would match too much else.
+const PIECE_LEN_MIN: usize = 4;
 
 /// Where the values come from.
 #[derive(Debug, Clone, Default)]
@@ -123,7 +125,44 @@ impl VariableValues {
 
     /// Puts the references in place of the values, in a text that a report may show.
     pub fn mask(&self, text: &str) -> String {
-        replace_all(text, &self.masks)
+        let masked = replace_all(text, &self.masks);
+        // An excerpt may end within a value.
+        let Some(excerpt) = masked.strip_suffix("...") else {
+            return masked;
+        };
+        let cut = self.masks.iter().find_map(|(value, reference)| {
+            let ends = value.char_indices().skip(MASKED_CHARS_MIN);
+            let mut beginnings = Vec::from_iter(ends.map(|(end, _)| &value[..end]));
+            beginnings.reverse();
+            let rest = beginnings
+                .into_iter()
+                .find_map(|beginning| excerpt.strip_suffix(beginning))?;
+            Some(format!("{rest}{reference}..."))
+        });
+        cut.unwrap_or(masked)
+    }
+
+    /// The same for about the first `len` bytes of a packet, which may begin or end within a value. `None`
+    /// if there is nothing to mask.
+    pub fn mask_packet(&self, packet: &[u8], len: usize) -> Option<Vec<u8>> {
+        self.masks.first()?;
+        let (mut masked, mut rest) = (Vec::new(), packet);
+        while masked.len() < len
+            && let [next, ..] = rest
+        {
+            let found = self.masks.iter().find_map(|(value, reference)| {
+                let starts = if masked.is_empty() { value.len() } else { 1 };
+                let ends = (0..starts).map(|start| &value.as_bytes()[start..]);
+                let mut pieces = ends.map(|end| &end[..end.len().min(rest.len())]);
+                let piece =
+                    pieces.find(|piece| piece.len() >= PIECE_LEN_MIN && rest.starts_with(piece))?;
+                Some((piece.len(), reference.as_bytes()))
+            });
+            let (taken, shown) = found.unwrap_or((1, std::slice::from_ref(next)));
+            masked.extend_from_slice(shown);
+            rest = &rest[taken..];
+        }
+        Some(masked)
     }
 }
 
@@ -158,4 +197,36 @@ pub fn replace_addresses(text: &str, new: &BTreeMap<String, String>) -> String {
 pub fn split_words(line: &str) -> Option<Vec<String>> {
     let words = shlex::split(&line.replace('#', "\0"))?;
     Some(words.iter().map(|word| word.replace('\0', "#")).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_is_masked_where_it_is_cut() {
+        let mut values = VariableValues::default();
+        assert_eq!(values.mask_packet(b"top#secret", 48), None);
+        values.add("PW", "top#s\u{e9}cret".to_owned());
+        assert_eq!(values.mask("got top#s\u{e9}c..."), "got {$PW}...");
+        assert_eq!(values.mask("at the top..."), "at the top...");
+        for (packet, masked) in [
+            ("a top#s\u{e9}cret b", "a {$PW} b"),
+            ("a top#s", "a {$PW}"),
+            ("cret b", "{$PW} b"),
+            ("p#s\u{e9}cr", "{$PW}"),
+            ("et top", "et top"),
+        ] {
+            assert_eq!(
+                values.mask_packet(packet.as_bytes(), 48).unwrap(),
+                masked.as_bytes()
+            );
+        }
+        assert_eq!(
+            values
+                .mask_packet("a top#s\u{e9}cret b".as_bytes(), 3)
+                .unwrap(),
+            b"a {$PW}"
+        );
+    }
 }

@@ -23,6 +23,8 @@ const SHOWN_BYTES: usize = 48;
 struct Segment {
     packet: Packet,
     kind: &'static str,
+    /// The payload's beginning without the values of variables, if the file has any.
+    masked: Option<Vec<u8>>,
 }
 
 /// A segment on its way.
@@ -71,7 +73,8 @@ impl fmt::Display for Segment {
                 '.'
             }
         };
-        let text: String = payload.iter().take(SHOWN_BYTES).map(shown).collect();
+        let bytes = self.masked.as_deref().unwrap_or(payload);
+        let text: String = bytes.iter().take(SHOWN_BYTES).map(shown).collect();
         write!(f, "{} {} B: {text}", self.kind, payload.len())
     }
 }
@@ -128,7 +131,15 @@ impl ProgramRun {
             let lines = self.history.lines;
             self.guest(from).client.contacts.ask(to, lines);
         }
-        let segment = Arc::new(Segment { packet, kind });
+        let masked = self
+            .cluster
+            .variables
+            .mask_packet(packet.payload(), SHOWN_BYTES);
+        let segment = Arc::new(Segment {
+            packet,
+            kind,
+            masked,
+        });
         let number = self.world.recorder.next_message_number();
         let fate = if sender.is_node() && receiver.is_node() {
             let mut fate = self.world.net.send(now_us, link, segment.bytes());
