@@ -63,8 +63,8 @@ pub(crate) struct Assertions {
     pub has_dropped_points: bool,
     /// An assertion or a test command that can fail was evaluated.
     pub can_fail: bool,
-    /// When an `always` was last evaluated.
-    pub last_always_us: Option<u64>,
+    /// The latest time of which an evaluated `always` can have known the nodes' data.
+    pub checked_us: Option<u64>,
     /// Such a declaration checks something only if a workload drives the program.
     pub has_declared_unreachable: bool,
     /// The points that are an `always`. One that is never evaluated has checked nothing.

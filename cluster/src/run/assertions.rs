@@ -42,7 +42,13 @@ impl ProgramRun {
             Ok(Heard::Evaluated { name, is_always }) => {
                 if is_always {
                     let now_us = self.world.now_us;
-                    self.assertions.last_always_us = Some(now_us);
+                    let heard_us = self.guest(id).last_data_us;
+                    let known_us = if role.is_node() {
+                        Some(now_us)
+                    } else {
+                        heard_us
+                    };
+                    self.assertions.checked_us = self.assertions.checked_us.max(known_us);
                     self.guest(id).own_work.note_always(now_us);
                 }
                 self.trace_program(id, LineKind::Log, "assert", || name);

@@ -43,6 +43,7 @@ impl ProgramRun {
         }
         self.add_gaps_of_data(&mut gaps);
         self.add_gaps_of_containers(&mut gaps);
+        self.add_gaps_of_checks(&mut gaps);
         self.add_gaps_of_assertions(&mut gaps);
         self.add_gaps_of_faults(&mut gaps);
         self.nodes.add_gaps(&mut gaps);
@@ -76,6 +77,13 @@ impl ProgramRun {
                 _ => GapKind::UnreadKeys,
             };
             gaps.decide(!self.unread_keys.is_empty(), kind);
+        }
+        let fetches = self
+            .guests
+            .iter()
+            .filter_map(|guest| guest.client.has_fetched);
+        if let Some(has_fetched) = fetches.max() {
+            gaps.decide(!has_fetched, GapKind::CachedReads);
         }
         self.survivors.add_gaps(gaps);
         if let Operations::Collection(history) = &self.history.operations {
@@ -117,32 +125,40 @@ impl ProgramRun {
         }
     }
 
-    fn add_gaps_of_assertions(&self, gaps: &mut RunGaps) {
-        let has_client = self.cluster.machines.iter().any(|role| role.is_client());
-        let has_workload = has_client
-            || self.composer.is_some()
-            || (self.guests.iter()).any(|guest| guest.own_work.has_gone_on());
+    /// Whether anything checks the data, and does so after the faults.
+    fn add_gaps_of_checks(&self, gaps: &mut RunGaps) {
+        let clients = || self.guests.iter().filter(|guest| guest.role.is_client());
+        let has_client = clients().any(GuestState::has_exchanged_data);
+        let drives_itself = |guest: &GuestState| {
+            guest.own_work.has_gone_on() && (guest.role.is_node() || guest.has_exchanged_data())
+        };
+        let has_workload =
+            has_client || self.has_tested_by_command || self.guests.iter().any(drives_itself);
         let has_final_check = (self.guests.iter())
-            .any(|guest| guest.role == GuestRole::Final && guest.has_sent_packet);
+            .any(|guest| guest.role == GuestRole::Final && guest.last_data_us.is_some());
+        let has_unreachable = self.assertions.has_declared_unreachable && has_client;
         let has_check = self.cluster.model.is_some()
             || self.assertions.can_fail && has_workload
-            || self.assertions.has_declared_unreachable && has_client
+            || has_unreachable
             || has_final_check;
         gaps.decide(!has_check, GapKind::NoWorkload);
         // A template has rules of its own.
-        let has_only_always =
+        let has_only_assertions =
             self.cluster.model.is_none() && self.composer.is_none() && !has_final_check;
         if has_check
-            && has_only_always
-            && !self.assertions.has_declared_unreachable
+            && has_only_assertions
             && let Some(fault_us) = self.first_fault_to_check_us()
         {
-            let is_checked = self
-                .assertions
-                .last_always_us
-                .is_some_and(|always_us| always_us >= fault_us);
-            gaps.decide(!is_checked, GapKind::UncheckedFaults);
+            // Nothing shows when an `unreachable` was not reached, so the client's work stands for that.
+            let answers_us = clients()
+                .map(|client| client.last_data_us)
+                .filter(|_| has_unreachable);
+            let checked_us = answers_us.fold(self.assertions.checked_us, Option::max);
+            gaps.decide(checked_us < Some(fault_us), GapKind::UncheckedFaults);
         }
+    }
+
+    fn add_gaps_of_assertions(&self, gaps: &mut RunGaps) {
         for name in &self.assertions.always {
             let is_evaluated = self.assertions.points[name];
             gaps.decide(!is_evaluated, GapKind::UnevaluatedAlways.of(name));

@@ -55,7 +55,10 @@ pub(super) struct GuestState {
     pub last: NodeTimes,
     /// In any of its processes.
     pub has_sent_data: bool,
-    pub has_sent_packet: bool,
+    /// Some of its data has arrived at another machine.
+    pub has_reached_another: bool,
+    /// When data of another machine last arrived.
+    pub last_data_us: Option<u64>,
     pub own_work: OwnWork,
     /// When another machine last tried to connect to it.
     pub asked_us: Option<u64>,
@@ -76,6 +79,10 @@ pub(super) struct GuestState {
 }
 
 impl GuestState {
+    pub fn has_exchanged_data(&self) -> bool {
+        self.has_reached_another || self.last_data_us.is_some()
+    }
+
     pub fn new(id: NodeId, role: GuestRole, machine: Machine, own_program: Program) -> Self {
         GuestState {
             id,
@@ -90,7 +97,8 @@ impl GuestState {
             unfaulted_disk: None,
             last: NodeTimes::default(),
             has_sent_data: false,
-            has_sent_packet: false,
+            has_reached_another: false,
+            last_data_us: None,
             own_work: OwnWork::default(),
             asked_us: None,
             is_server: false,
@@ -356,10 +364,7 @@ impl ProgramRun {
         // The last line of a killed client may be incomplete, so it goes to the log.
         let is_running = self.guest(id).started_us.is_some();
         match (event, self.guest(id).role) {
-            (Event::Sent(packet), _) => {
-                self.guest(id).has_sent_packet = true;
-                self.send_packet(id, packet);
-            }
+            (Event::Sent(packet), _) => self.send_packet(id, packet),
             (Event::Line(_, line), _) if line.trim().is_empty() => {}
             (Event::Line(Stream::Stdout, line), GuestRole::Client(_) | GuestRole::Final)
                 if is_running && self.is_for_history(id, &line) =>

@@ -146,6 +146,8 @@ struct ProgramRun {
     /// When all clients had been served again.
     served_us: Option<u64>,
     has_written: bool,
+    /// A test command has ended on a node, or on a machine that talks to others.
+    has_tested_by_command: bool,
     /// The faults have ended at the plan's `stuck_ms`.
     has_been_stuck: bool,
     /// The successful writes before the faults ended.
@@ -508,6 +510,7 @@ impl ProgramRun {
             gaps: machines.gaps.clone(),
             served_us: None,
             has_written: false,
+            has_tested_by_command: false,
             has_been_stuck: false,
             early_writes: 0,
             is_trustworthy: true,

@@ -258,6 +258,11 @@ impl ProgramRun {
                 guest.asked_us = Some(now_us);
                 guest.is_server |= guest.machine.has_open_port();
             }
+            if segment.packet.kind() == PacketKind::Data {
+                self.guest(from).has_reached_another = true;
+                self.guest(to).last_data_us = Some(now_us);
+                self.guest(to).client.has_new_data = true;
+            }
             self.guest(to).syncs.has_received |= segment.packet.kind() == PacketKind::Data;
             self.begin_work(to, kind);
             self.guest(to)

@@ -76,6 +76,7 @@ impl ProgramRun {
             });
         };
         self.assertions.can_fail |= command.kind != CommandKind::First;
+        self.has_tested_by_command |= role.is_node() || self.guest(machine).has_exchanged_data();
         if status.success() {
             self.assertions.points.insert(rule_name(&command), true);
             self.trace_program(machine, LineKind::Log, "command", || {

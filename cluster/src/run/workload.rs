@@ -24,6 +24,10 @@ pub(super) struct ClientState {
     /// The length of the history when the latest packet arrived.
     pub heard_at_line: usize,
     pub contacts: Contacts,
+    /// Data has arrived since its last operation ended.
+    pub has_new_data: bool,
+    /// Whether data has arrived for any of its reads after the faults. `None` without such a read.
+    pub has_fetched: Option<bool>,
     /// A node has this too.
     pub last_success: LastSuccess,
     /// The open operations that began after the faults, by their lines, and whether each is a write.
@@ -173,6 +177,7 @@ impl ProgramRun {
             (self.nodes).follow_old_read(key, done, &involved, self.world.now_us);
         }
         self.follow_for_majority(&entry, &involved);
+        self.follow_fetches(id, &entry, is_after_faults);
         if entry.done != Some(Done::Ok) {
             return;
         }
@@ -198,6 +203,17 @@ impl ProgramRun {
         }
         self.readiness.has_served |= entry.is_write || origin.node.is_none();
         self.begin_faults_if_ready();
+    }
+
+    /// One read that gets data is enough: a library may fetch many keys at once, or watch them.
+    fn follow_fetches(&mut self, id: NodeId, entry: &LiveEntry, is_after_faults: bool) {
+        let is_transaction = matches!(self.history.operations, Operations::Transactions(..));
+        let is_read = !entry.is_write || entry.is_conditional || is_transaction;
+        let client = &mut self.guest(id).client;
+        let has_new_data = entry.done.is_some() && std::mem::take(&mut client.has_new_data);
+        if entry.done == Some(Done::Ok) && is_after_faults && is_read {
+            client.has_fetched = client.has_fetched.max(Some(has_new_data));
+        }
     }
 
     /// Notes which written keys were read again. `entry` has succeeded, and `text` is its line.

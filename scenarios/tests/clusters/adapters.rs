@@ -339,3 +339,18 @@ fn the_work_of_an_adapter_is_done_before_it_answers() {
         shell.replays(&toy_set(""), KILL, status, &[expected]);
     }
 }
+
+#[test]
+fn reads_from_a_cache_test_nothing() {
+    let shell = require!(with_python());
+    let cache = "class Cache(Toy):\n    added = []\n    def add(self, value):\n        super().add(value)\n        \
+                 self.added.append(value)\n    def read(self):\n        return self.added\nserve(Cache)";
+    let file = toy_set("") + "[workload]\npause = '40ms'\n";
+    let late_kill = "s1 @300 kill n1 down=50";
+    shell.replays(&file, late_kill, 0, &[]);
+    shell.put(
+        "adapter.py",
+        &include_str!("adapter.py").replace("serve(Toy)", cache),
+    );
+    shell.replays(&file, late_kill, 3, &["no read after the faults got data"]);
+}

@@ -164,7 +164,15 @@ fn a_declaration_alone_checks_nothing() {
         3,
         &["blind the file has no `model`"],
     );
-    shell.replays(&(server(&unreachable) + client), KILL, 0, &[]);
+    shell.replays(
+        &(server(&unreachable) + client),
+        KILL,
+        3,
+        &["under a workload"],
+    );
+    let serves = without_model(&format!("{unreachable}; {started}; BUG= exec ./toy server"));
+    let asks = "[[client]]\ncommand = 'BUG= exec ./toy client add >&2'";
+    shell.replays(&(serves + asks), KILL, 0, &[]);
 
     let other = own_workload().replace("holds", "is another");
     let gap = "holds` was declared, but not evaluated";

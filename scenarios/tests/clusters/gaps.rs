@@ -221,21 +221,47 @@ fn a_worker_that_crashes_before_the_first_success_is_a_blind_gap() {
 }
 
 #[test]
-fn an_assertion_checks_the_data_only_after_a_restart() {
+fn only_a_check_that_hears_from_the_nodes_after_a_restart_counts() {
     let shell = require!(with_base_image());
-    let with_client = |script: &str| {
-        let client = node("base", script).replace("[[node]]", "[[client]]");
-        file(&(node("base", "true") + &client))
+    let replays = |header: &str, script: &str, status, texts: &[&str]| {
+        let server = node("base", "exec nc -ll -p 80 -e echo hi ");
+        let other = node("base", script)
+            .replace("[[node]]", header)
+            .replace("; exec sleep 9999", "");
+        shell.replays(
+            &file(&(server + &other)),
+            "s1 @500 kill n1 down=50",
+            status,
+            texts,
+        );
     };
-    let late_kill = "s1 @500 kill n1 down=50";
-    let gap = "no `always` was evaluated after a fault";
-    shell.replays(
-        &with_client(&super::assertions::always(true)),
-        late_kill,
-        3,
-        &[gap],
+    let (ask, always) = (
+        "until nc n1 80; do sleep 0.1; done",
+        super::assertions::always(true),
     );
-    shell.replays(&with_client(&own_workload()), late_kill, 0, &[]);
+    let (too_early, no_workload) = ("none was evaluated on the nodes' data", "under a workload");
+    let client = "[[client]]";
+    replays(
+        client,
+        &format!("{ask}; {always}; sleep 1; {ask}; {always}"),
+        0,
+        &[],
+    );
+    replays(
+        client,
+        &format!("{ask}; {always}; sleep 1; {ask}"),
+        3,
+        &[too_early],
+    );
+    replays(
+        client,
+        &format!("{ask}; {}", own_workload()),
+        3,
+        &[too_early],
+    );
+    replays(client, &own_workload(), 3, &[no_workload]);
+    replays("[final]", ask, 0, &[]);
+    replays("[final]", "nc n1 81; true", 3, &[no_workload]);
 }
 
 #[test]
