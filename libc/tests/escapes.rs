@@ -202,7 +202,9 @@ fn a_scheduled_closure_changes_no_real_file_past_the_mount() {
             let _ = rustix::io::pwrite(real.as_file(), b"x", 0);
             Ok(fs::write("/sim/a", "x")?)
         };
-        let explore = mount.schedule_threads(explore.depth(1)).schedules(1);
+        let explore = mount
+            .schedule_threads(explore.depth(1).integrity(true))
+            .schedules(1);
         explore
             .run(write, |_, _| {
                 let _ = fs::read("/sim/a");

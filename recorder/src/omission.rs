@@ -58,8 +58,8 @@ pub(crate) enum Omission {
     )]
     IgnoresLaterAcknowledgements,
     #[error(
-        "whether any data survives: the program prints no line, and the check passes even if the files that \
-         it has saved are garbled or empty. Make the check verify them, or pass --integrity"
+        "whether any data survives: the check passes even if the files that the program has saved are \
+         garbled or empty. Make the check verify their contents, or pass --integrity"
     )]
     AcceptsAnything,
 

@@ -70,6 +70,7 @@ pub(crate) mod report;
 mod resolve;
 mod rules;
 mod slots;
+pub(crate) mod spoil;
 mod state;
 mod text;
 mod tree;

@@ -1,15 +1,10 @@
 //! Shows a written check files that lack acknowledged data, to learn whether it would notice a loss.
 //!
 //! A check that works rejects the initial files once a save is acknowledged, and the files of that
-//! first save once another is. Several lines are tried, because the program may delete what it has saved.
+//! first save once another is. It also rejects files that are spoiled. Several lines are tried, because the program may delete what it has saved.
 
-use std::collections::BTreeMap;
-use std::io;
-use std::path::Path;
-
+use afterimage_disk::__private::spoiled_copies;
 use afterimage_disk::disk::{Kind, Profile, SimFs};
-use afterimage_disk::fs::{FileExt, Fs};
-use afterimage_disk::recording::finished;
 
 use super::Trouble;
 use super::executor::Executor;
@@ -22,7 +17,6 @@ use crate::tmpdir;
 const PROBED_LINES_MAX: usize = 8;
 /// A last line with one of these words need not stand for data.
 const CLOSING_WORDS: &str = "bye close closed complete completed done end exit exiting finished ok shutdown stopped success";
-const GARBLED_LEN: usize = 4096;
 
 /// The gap, if the check accepts the loss of all saves, or of all but the first.
 pub(super) fn ignored_lines(
@@ -31,7 +25,7 @@ pub(super) fn ignored_lines(
 ) -> Result<Option<Omission>, Trouble> {
     let lines = Vec::from_iter(recording.printed());
     if lines.is_empty() {
-        return ignored_damage(executor, recording);
+        return Ok(None);
     }
     // Without a crash, all profiles show the same files.
     let disk = prepare(recording, Profile::EXT4_ORDERED).map_err(Trouble::Play)?;
@@ -81,48 +75,34 @@ fn is_closing(line: &str) -> bool {
     })
 }
 
-/// The gap, if the check of a silent program accepts each kind of damage to all that it has saved.
-fn ignored_damage(
+/// The gap, if the check accepts any damage to the saved files: at the end, and at the first lines.
+pub(super) fn ignored_damage(
     executor: &Executor<'_>,
     recording: &Recording,
 ) -> Result<Option<Omission>, Trouble> {
-    let initial = prepare(recording, Profile::EXT4_ORDERED).map_err(Trouble::Play)?;
-    let initial = BTreeMap::from_iter(contents(&initial));
-    let end = finished(recording, Profile::EXT4_ORDERED).map_err(Trouble::Play)?;
-    let mut saved = contents(&end);
-    saved.retain(|(path, kind)| {
-        matches!(kind, Kind::File { len: 1.., .. }) && initial.get(path) != Some(kind)
-    });
-    if saved.is_empty() {
-        return Ok(None);
-    }
-    for damage in [Damage::Garbled, Damage::Empty] {
-        let disk = end.fork();
-        let fs = disk.boot();
-        let damaged = saved
-            .iter()
-            .try_for_each(|(path, _)| damage.apply(&*fs, path.as_ref()));
-        damaged.map_err(Trouble::Play)?;
-        if !executor.accepts(&disk, /* acknowledged */ 0)? {
-            return Ok(None);
+    let disk = prepare(recording, Profile::EXT4_ORDERED).map_err(Trouble::Play)?;
+    let initial = disk.entries();
+    let mut player = Player::new(recording, &disk).map_err(Trouble::Play)?;
+    let (mut states, mut printed) = (Vec::new(), 0);
+    for (index, event) in recording.events.iter().enumerate() {
+        player.play_event(index).map_err(Trouble::Play)?;
+        printed += usize::from(event.op.is_print());
+        if event.op.is_print() && printed <= PROBED_LINES_MAX {
+            states.push((disk.fork(), printed));
         }
     }
-    Ok(Some(Omission::AcceptsAnything))
-}
-
-#[derive(Clone, Copy)]
-enum Damage {
-    Garbled,
-    Empty,
-}
-
-impl Damage {
-    fn apply(self, fs: &dyn Fs, path: &Path) -> io::Result<()> {
-        match self {
-            Damage::Garbled => fs.open(path)?.write_all_at(&[b'?'; GARBLED_LEN], 0),
-            Damage::Empty => fs.open(path)?.set_len(0),
+    states.push((disk.fork(), printed));
+    let mut gap = None;
+    for (state, printed) in states.iter().rev() {
+        let copies = spoiled_copies(&initial, state, &tmpdir::visible_entries(state));
+        for copy in copies.map_err(Trouble::Play)? {
+            if !executor.accepts(&copy, *printed)? {
+                return Ok(None);
+            }
+            gap = Some(Omission::AcceptsAnything);
         }
     }
+    Ok(gap)
 }
 
 fn contents(disk: &SimFs) -> Vec<(String, Kind)> {

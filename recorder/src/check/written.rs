@@ -5,7 +5,7 @@ use afterimage_disk::explain::Finding;
 
 use super::executor::{Cache, Executor};
 use super::oracle::{Attempt, Caveats, Halt, Oracle};
-use super::probe::ignored_lines;
+use super::probe::{ignored_damage, ignored_lines};
 use super::{Check, Trouble, Verdict};
 use crate::omission::Omission;
 use crate::recording::Recording;
@@ -37,9 +37,12 @@ impl<'a> Oracle<'a> for WrittenCheck<'a> {
     }
 
     fn probe(&self, recording: &Recording) -> Result<Option<Omission>, Trouble> {
-        match self.check {
-            Check::Restart(_) => Ok(None),
-            _ => ignored_lines(&self.executor, recording),
+        if matches!(self.check, Check::Restart(_)) {
+            return Ok(None);
+        }
+        match ignored_lines(&self.executor, recording)? {
+            None => ignored_damage(&self.executor, recording),
+            gap => Ok(gap),
         }
     }
 

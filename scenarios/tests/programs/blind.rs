@@ -472,3 +472,20 @@ fn the_work_that_outlives_the_program_is_recorded_or_named() {
         assert!(left_out.contains("background work"), "{left_out}");
     }
 }
+
+#[test]
+fn a_check_must_verify_more_than_that_each_file_exists() {
+    require!(recorder());
+    let shell = Shell::new();
+    let program = "sh -c 'for key in a b; do echo $key > $key; sync $key .; echo $key; done'";
+    let write = |test: &str| {
+        shell.script(
+            "check",
+            &format!("#!/bin/sh\nfor key in $(cat $2); do {test} $1/$key || exit; done\n"),
+        )
+    };
+    write("cat");
+    assert_blind(&shell, "--check ./check", program, "garbled or empty");
+    write("grep $key");
+    assert_sees(&shell, "--check ./check", program);
+}

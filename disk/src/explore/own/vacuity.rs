@@ -4,9 +4,10 @@
 use super::coverage::Seen;
 use super::excuses::{AmbiguousStop, Excuses};
 use super::process::{self, ProcessRun};
-use super::store::{Role, StopKind};
+use super::store::{Ack, Role, StopKind};
 use super::under_test::StoreUnderTest;
 use super::{Failure, coverage};
+use crate::disk::spoil::spoiled_copies;
 use crate::disk::{OpKind, OpOutcome, OpRecord, SimFs};
 use crate::explore::point::CrashKind;
 use crate::explore::search::Counts;
@@ -22,6 +23,9 @@ const NOT_SIMULATED: &str = "Only `afterimage_disk::std_fs` and the `Fs` that th
     be in `src/`: for a test in `tests/`, the library is compiled without `cfg(test)`, and uses \
     `std::fs`. There, select the import with a Cargo feature. `afterimage_libc::mount` simulates \
     `std::fs` itself.";
+
+/// The workload may delete its data, so the files at so many acknowledgements are spoiled too.
+const SPOILED_ACKS_MAX: usize = 8;
 
 const ONLY_CONSISTENCY: &str = "To test only consistency, set `Explore::integrity`.";
 
@@ -113,7 +117,8 @@ pub(super) fn after_pass(
         return Ok(Some(coverage::DURABILITY));
     }
     let (Some(first), Some(last)) = (workload.acks.first(), workload.acks.last()) else {
-        return Ok(None);
+        require_contents(under_test, workload)?;
+        return require_later_saves(under_test);
     };
     // A check that works rejects a disk that lacks what was acknowledged. Each prefix is tried,
     // because the workload may delete what it wrote.
@@ -157,6 +162,48 @@ pub(super) fn after_pass(
              `Inconsistent` for a wrong answer.",
         ));
     }
+    require_contents(under_test, workload)?;
+    require_later_saves(under_test)
+}
+
+/// Fails if the recovery accepts any damage to the files: at the end, and at the first acknowledgements.
+fn require_contents(under_test: &StoreUnderTest<'_>, workload: &ProcessRun) -> Result<(), Failure> {
+    let at_ack = |ack: &Ack| {
+        let mut later = workload.ops[ack.ops_before..].iter();
+        later
+            .find(|op| op.kind.mutates())
+            .map(|op| workload.point(op.n))
+    };
+    let early = workload
+        .acks
+        .iter()
+        .take(SPOILED_ACKS_MAX)
+        .filter_map(at_ack);
+    let mut has_accepted = false;
+    for point in workload.points.last().into_iter().chain(early) {
+        let disk = point.crashed(&CrashKind::Kill);
+        let copies = spoiled_copies(&[], &disk, &disk.entries()).map_err(|error| {
+            Failure::without_replay(format!("the workload's files can't be copied: {error}"), "")
+        })?;
+        for copy in copies {
+            if process::check(under_test, &copy.fork(), point.promised).is_err() {
+                return Ok(());
+            }
+            has_accepted = true;
+        }
+    }
+    if !has_accepted {
+        return Ok(());
+    }
+    let name = under_test.recovery_name();
+    Err(vacuous(
+        &format!("the {name} passes even if all files are garbled or empty"),
+        "It has to verify their contents. If the store may drop any of them, set `Explore::integrity`.",
+    ))
+}
+
+fn require_later_saves(under_test: &StoreUnderTest<'_>) -> Result<Option<&'static str>, Failure> {
+    let name = under_test.recovery_name();
     if under_test.explore.no_later_saves {
         return Ok(Some(coverage::LATER_SAVES));
     }
