@@ -404,13 +404,13 @@ fn a_workers_panic_refusal_or_abort_fails_the_run() {
 fn a_thread_from_before_the_exploration_is_refused() {
     let (_sender, receiver) = mpsc::channel::<()>();
     thread::spawn(move || receiver.recv());
-    explore_after(1, || ());
+    let _ = explore_after(1, || ());
 }
 
 #[test]
 #[should_panic = "can't run within a node"]
 fn a_node_of_another_simulator_is_refused() {
-    crate::on(&afterimage_disk::disk::SimFs::new(1), || {
+    let _ = crate::on(&afterimage_disk::disk::SimFs::new(1), || {
         explore_after(1, || ())
     });
 }

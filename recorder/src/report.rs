@@ -37,6 +37,7 @@ pub use summary::{set_aside, size};
 /// `afterimage test`, whose fields are a stable interface.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[non_exhaustive]
+#[must_use = "a finding fails no test by itself: use `Test::assert`"]
 pub struct TestReport {
     /// A hash of what was recorded. Only shards of the same recording can be merged.
     pub recording: String,

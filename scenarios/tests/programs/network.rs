@@ -218,7 +218,7 @@ fn a_test_in_rust_has_the_same_rule() {
         "{error}"
     );
     assert!(!has_arrived(server.accept()));
-    test.allow_network().report().unwrap();
+    let _ = test.allow_network().report().unwrap();
     assert!(has_arrived(server.accept()));
 }
 

@@ -177,7 +177,7 @@ fn a_test_in_rust_has_the_same_sandbox() {
         "{error}"
     );
     assert_eq!(listing(&shell), before);
-    test.allow_write(real).report().unwrap();
+    let _ = test.allow_write(real).report().unwrap();
     assert_ne!(listing(&shell), before);
 }
 

@@ -21,6 +21,7 @@ const REPORT: &str = "\nHTML report: ";
 
 /// The result of a campaign.
 #[derive(Debug, Default)]
+#[must_use = "a failure fails no test by itself: call `assert`"]
 pub struct Campaigned {
     /// The number of seeds that were run.
     pub seeds: u64,

@@ -108,7 +108,7 @@ fn an_abort_names_its_seed() {
 
     const IN_CHILD: &str = "AFTERIMAGE_TEST_ABORTS";
     if std::env::var_os(IN_CHILD).is_some() {
-        Campaign::new().run::<Greedy>();
+        let _ = Campaign::new().run::<Greedy>();
         return;
     }
     let child = Command::new("sh")

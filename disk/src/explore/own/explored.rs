@@ -9,6 +9,7 @@ use crate::numbers::plural;
 
 /// The result of an exploration.
 #[derive(Debug)]
+#[must_use = "a failure fails no test by itself: call `assert`"]
 pub struct Explored {
     pub counts: Counts,
     /// What was not tested: common kinds of file operations that the workload never used, and the
@@ -70,6 +71,7 @@ impl fmt::Display for Explored {
 /// `afterimage-libc`.
 #[derive(Debug)]
 #[non_exhaustive]
+#[must_use = "a failure fails no test by itself: call `assert`"]
 pub struct ExploredSchedules {
     /// The counts are those of all schedules together.
     pub explored: Explored,
