@@ -86,7 +86,7 @@ fn the_limits_of_a_pass_are_shown_under_the_harness_or_fail_it() {
     let ending_early = |explore: Explore| {
         explore.known(&["gives up"]).run(
             |_, _: &Acks<()>| {
-                fs::write("data", "d")?;
+                File::create("data")?;
                 Err("the workload gives up".into())
             },
             |_, _| Ok(fs::read_dir(".").map(drop)?),

@@ -201,7 +201,7 @@ fn the_file_for_assertions_can_be_truncated() {
 fn a_file_without_a_model_refuses_a_history() {
     let shell = require!(toy());
     let file = |rest: &str| {
-        let client = format!("[[client]]\ncommand = '''{}; {rest}'''", own_workload());
+        let client = format!("[[client]]\ncommand = '''{} & {rest}'''", own_workload());
         without_model("BUG=late-sync exec ./toy server") + &client
     };
     let expected = "c1 has printed an operation, but the file has no `model` to check it against";

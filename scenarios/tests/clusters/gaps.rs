@@ -225,9 +225,13 @@ fn only_a_check_that_hears_from_the_nodes_after_a_restart_counts() {
     let shell = require!(with_base_image());
     let replays = |header: &str, script: &str, status, texts: &[&str]| {
         let server = node("base", "exec nc -ll -p 80 -e echo hi ");
-        let other = node("base", script)
-            .replace("[[node]]", header)
-            .replace("; exec sleep 9999", "");
+        let other = node("base", script).replace("[[node]]", header);
+        let other = match header {
+            "[final]" => other
+                .replace("; exec sleep 9999", "")
+                .replace("health = ['true']\n", ""),
+            _ => other,
+        };
         shell.replays(
             &file(&(server + &other)),
             "s1 @500 kill n1 down=50",
