@@ -17,12 +17,12 @@ use libc::{AT_EMPTY_PATH, c_int, c_long};
 
 use crate::lock;
 use crate::seccomp::Only;
-use crate::tracee::filter::OPEN_CHANGES;
+use crate::tracee::filter::{OPEN_CHANGES, UNHELD};
 use crate::tracee::{Call, Caller, HERE, in_modern_form};
 
 /// The calls that look up a path.
 pub(crate) const LOOKUPS: &[(c_long, Only)] = &[
-    (libc::SYS_openat, Only::Always),
+    (libc::SYS_openat, Only::Unmarked(UNHELD)),
     (libc::SYS_newfstatat, Only::NoneOf(3, AT_EMPTY_PATH)),
     (libc::SYS_statx, Only::NoneOf(2, AT_EMPTY_PATH)),
     (libc::SYS_faccessat, Only::Always),

@@ -77,8 +77,8 @@ pub const LOCKS: &[(c_long, Only)] = &[
 /// A flag of `sendmsg` that Linux ignores. A process that has just installed a filter passes the
 /// filter's listener on with it, because nobody could answer that call yet.
 pub const UNHELD_SEND: c_int = libc::MSG_SYN;
-/// The mark of [`crate::sys::kill_unheld`].
-pub(crate) const UNHELD_KILL: u32 = 0x6b69_6c6c;
+/// The mark of [`crate::sys::kill_unheld`] and [`crate::sys::open_unheld`].
+pub const UNHELD: u32 = 0x6b69_6c6c;
 
 /// The calls that reach a socket, a process or a System V object. `send` is a `sendto` without an address. The address
 /// of a `sendmsg` is in memory, where a filter can't look.
@@ -88,7 +88,7 @@ pub const CONTACTS: &[(c_long, Only)] = &[
     (libc::SYS_sendto, Only::Above(5, 0)),
     (libc::SYS_sendmsg, Only::NoneOf(2, UNHELD_SEND)),
     (libc::SYS_sendmmsg, Only::Always),
-    (libc::SYS_kill, Only::Unmarked(UNHELD_KILL)),
+    (libc::SYS_kill, Only::Unmarked(UNHELD)),
     (libc::SYS_tkill, Only::Always),
     (libc::SYS_tgkill, Only::Always),
     (libc::SYS_rt_sigqueueinfo, Only::Always),

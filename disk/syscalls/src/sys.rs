@@ -2,8 +2,10 @@
 #![allow(unsafe_code)]
 #![deny(clippy::undocumented_unsafe_blocks)]
 
+use std::ffi::CStr;
 use std::io;
 use std::net::IpAddr;
+use std::os::fd::{FromRawFd, OwnedFd, RawFd};
 
 /// The result of a libc call that sets `errno`.
 pub fn checked<T: From<i8> + PartialEq>(result: T) -> io::Result<T> {
@@ -16,9 +18,25 @@ pub fn checked<T: From<i8> + PartialEq>(result: T) -> io::Result<T> {
 /// A `kill` that no filter holds, so that it also works when the filter's listener has died. The
 /// kernel ignores the upper half of the argument, which has the mark. Does not allocate.
 pub fn kill_unheld(process: libc::pid_t, signal: libc::c_int) -> io::Result<()> {
-    let marked = u64::from(crate::filter::UNHELD_KILL) << 32 | u64::from(process as u32);
+    let marked = u64::from(crate::filter::UNHELD) << 32 | u64::from(process as u32);
     // SAFETY: no pointer is passed.
     checked(unsafe { libc::syscall(libc::SYS_kill, marked, signal) }).map(drop)
+}
+
+/// The same for opening a file to read it. `dir` is a descriptor or `AT_FDCWD`.
+pub fn open_unheld(dir: RawFd, path: &CStr) -> io::Result<OwnedFd> {
+    let marked = u64::from(crate::filter::UNHELD) << 32 | u64::from(dir as u32);
+    let flags = libc::O_RDONLY | libc::O_CLOEXEC;
+    // SAFETY: the kernel only reads the C string, and the new descriptor has no other owner.
+    unsafe {
+        let file = checked(libc::syscall(
+            libc::SYS_openat,
+            marked,
+            path.as_ptr(),
+            flags,
+        ))?;
+        Ok(OwnedFd::from_raw_fd(file as RawFd))
+    }
 }
 
 /// Fills `to` from `address` in the process of `thread`. Returns whether all bytes were read.

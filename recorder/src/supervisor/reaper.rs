@@ -6,19 +6,18 @@
 use std::ffi::c_int;
 use std::io::{self, PipeWriter, Write};
 use std::mem::{MaybeUninit, zeroed};
-use std::os::fd::{AsFd, FromRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use afterimage_syscalls::sys::kill_unheld;
+use afterimage_syscalls::sys::{kill_unheld, open_unheld};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::fs::{Mode, OFlags, RawDir, open, openat};
+use rustix::fs::RawDir;
 use rustix::net::{SendFlags, send};
 use rustix::process::{Pid, WaitOptions, getpid, wait};
 
 use super::{HAS_SURVIVORS, Reply};
-use crate::sys::checked;
-use crate::sys::now;
+use crate::sys::{checked, now};
 
 pub struct Reaper<'a> {
     socket: &'a UnixStream,
@@ -138,7 +137,7 @@ fn kill_all() {
 }
 
 pub fn each_child(of: Pid, mut visit: impl FnMut(Pid)) -> io::Result<()> {
-    let proc = open(c"/proc", OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
+    let proc = open_unheld(libc::AT_FDCWD, c"/proc")?;
     let mut buffer = [MaybeUninit::uninit(); 4096];
     let mut all = RawDir::new(&proc, &mut buffer);
     while let Some(Ok(entry)) = all.next() {
@@ -159,7 +158,7 @@ fn parent(proc: impl AsFd, number: &[u8]) -> Option<Pid> {
     path.get_mut(number.len()..number.len() + 5)?
         .copy_from_slice(b"/stat");
     let path = std::ffi::CStr::from_bytes_until_nul(&path).ok()?;
-    let stat = openat(proc, path, OFlags::RDONLY, Mode::empty()).ok()?;
+    let stat = open_unheld(proc.as_fd().as_raw_fd(), path).ok()?;
     let mut text = [0u8; 512];
     let len = rustix::io::read(&stat, &mut text).ok()?;
     // The name may contain any character, but there is no bracket after it.

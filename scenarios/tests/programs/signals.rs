@@ -115,14 +115,17 @@ fn a_run_with_a_fault_signals_only_its_own_part_of_the_process_group() {
     assert!(bystander.answers());
 }
 
-/// The supervisor needs `kill` itself, when nobody is left to answer a held call.
+/// The supervisor needs `open` and `kill` itself, when nobody is left to answer a held call.
 #[test]
 fn the_processes_of_a_check_end_when_afterimage_is_killed() {
     require!(recorder());
     let shell = Shell::new();
-    let check = "exec 9> lock; flock 9; setsid sleep 100 & echo > started; wait";
+    let check = "exec 9> lock 8<> idle; flock 9; setsid timeout 100 sh -c 'echo > started; read -r _ <&8' & wait";
     shell.script("check", check);
-    shell.run_expecting("mkfifo started; afterimage record -o a.rec -- touch a", 0);
+    shell.run_expecting(
+        "mkfifo started idle; afterimage record -o a.rec -- touch a",
+        0,
+    );
     let explore = "afterimage explore a.rec --allow-write . --check 'sh check'";
     let line = format!(
         "TMPDIR=$PWD {} {explore} & read -r _ < started; kill -9 $!",
