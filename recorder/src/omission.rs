@@ -58,10 +58,10 @@ pub(crate) enum Omission {
     )]
     IgnoresLaterAcknowledgements,
     #[error(
-        "whether any data survives: the check passes even if the files that the program has saved are \
-         garbled or empty. Make the check verify their contents, or pass --integrity"
+        "whether any data survives: the check passes even if the files that the program has saved have \
+         only zeros. Make the check verify their contents, or pass --integrity"
     )]
-    AcceptsAnything,
+    IgnoresContents,
 
     #[error(
         "saving after a crash tears the end of {}: the check never writes there, so it can't show that the \
@@ -331,7 +331,7 @@ impl Omission {
         match self {
             // These hide only the loss of acknowledged data, which `--integrity` permits.
             LateOutput | NoCheck | IgnoresAcknowledgements | ShowsNoChange | ShowsNoLoss
-            | UnshownSave(_) | AcceptsAnything | NoLaterSave | CheckNeverSaves(_)
+            | UnshownSave(_) | IgnoresContents | NoLaterSave | CheckNeverSaves(_)
             | PrintsEarly | SavesAfterLastLine | SavesAfterLine | IgnoresLines
             | IgnoresLaterAcknowledgements => {
                 tests_durability.then_some(GapClass::Blind)

@@ -1,40 +1,66 @@
-//! Spoils the files that a workload has saved, to learn whether its check would notice.
+//! Spoils the files that a workload has saved, to learn whether its check looks into them.
 
 use std::collections::BTreeMap;
 use std::io;
 
-use afterimage_fs::FileExt;
-
 use super::{Entry, Kind, SimFs};
 
-const GARBLED_LEN: usize = 4096;
+/// Two copies of a disk. A crash can leave each of their files, so no store is shown anything new.
+pub struct Spoiled {
+    /// The files have their lengths, and only zeros.
+    zeroed: SimFs,
+    removed: SimFs,
+}
 
-/// Two copies of `disk`, in which those of the `entries` that differ from the `initial` ones are empty, and
-/// garbled. There is no copy if no such file has data.
-///
-/// The empty files come first, because most checks reject them, and a store may trust a garbled length.
-pub fn spoiled_copies(
-    initial: &[Entry],
-    disk: &SimFs,
-    entries: &[Entry],
-) -> io::Result<Vec<SimFs>> {
-    let initial = BTreeMap::from_iter(initial.iter().map(|old| (&old.path, &old.kind)));
-    let is_saved = |entry: &&Entry| {
-        matches!(entry.kind, Kind::File { len: 1.., .. })
-            && initial.get(&entry.path) != Some(&&entry.kind)
-    };
-    let saved = Vec::from_iter(entries.iter().filter(is_saved));
-    if saved.is_empty() {
-        return Ok(Vec::new());
+impl Spoiled {
+    /// Spoils those of the `entries` of `disk` that differ from the `initial` ones. `None` if none of them has
+    /// a byte other than zero.
+    pub fn of(initial: &[Entry], disk: &SimFs, entries: &[Entry]) -> io::Result<Option<Self>> {
+        let initial = kinds(initial);
+        let (zeroed, removed) = (disk.fork(), disk.fork());
+        let (on_zeroed, on_removed) = (zeroed.boot(), removed.boot());
+        let mut saved = Vec::new();
+        for entry in entries
+            .iter()
+            .filter(|entry| initial.get(&*entry.path) != Some(&&entry.kind))
+        {
+            if let Kind::File { len, .. } = entry.kind {
+                let file = on_zeroed.open(entry.path.as_ref())?;
+                file.set_len(0)?;
+                file.set_len(len)?;
+                saved.push(entry);
+            }
+        }
+        let zeroed_entries = zeroed.entries();
+        let zeroed_kinds = kinds(&zeroed_entries);
+        saved.retain(|entry| zeroed_kinds.get(&*entry.path) != Some(&&entry.kind));
+        for entry in &saved {
+            on_removed.unlink(entry.path.as_ref())?;
+        }
+        Ok((!saved.is_empty()).then(|| Spoiled {
+            zeroed: zeroed.fork(),
+            removed: removed.fork(),
+        }))
     }
-    let (empty, garbled) = (disk.fork(), disk.fork());
-    let (on_empty, on_garbled) = (empty.boot(), garbled.boot());
-    for entry in saved {
-        let path = entry.path.as_ref();
-        on_empty.open(path)?.set_len(0)?;
-        on_garbled
-            .open(path)?
-            .write_all_at(&[b'?'; GARBLED_LEN], 0)?;
+
+    /// Whether the check verifies the contents of these files. `None` if it has no use for them: its data
+    /// may be in names, beside a log. That needs acknowledgements, whose loss the check is shown to notice.
+    pub fn are_verified<E>(
+        &self,
+        has_acknowledgements: bool,
+        mut accepts: impl FnMut(&SimFs) -> Result<bool, E>,
+    ) -> Result<Option<bool>, E> {
+        if !accepts(&self.zeroed)? {
+            return Ok(Some(true));
+        }
+        let is_irrelevant = has_acknowledgements && accepts(&self.removed)?;
+        Ok((!is_irrelevant).then_some(false))
     }
-    Ok(vec![empty, garbled])
+}
+
+fn kinds(entries: &[Entry]) -> BTreeMap<&str, &Kind> {
+    entries
+        .iter()
+        .map(|entry| (&*entry.path, &entry.kind))
+        .collect()
 }

@@ -373,7 +373,7 @@ fn a_check_that_verifies_no_contents() {
                 }
             }
         };
-        assert_vacuous(Explore::new().run(write, check(false)), "garbled or empty");
+        assert_vacuous(Explore::new().run(write, check(false)), "only zeros");
         Explore::new()
             .integrity(true)
             .run(write, check(false))

@@ -3,7 +3,7 @@
 //! A check that works rejects the initial files once a save is acknowledged, and the files of that
 //! first save once another is. It also rejects files that are spoiled. Several lines are tried, because the program may delete what it has saved.
 
-use afterimage_disk::__private::spoiled_copies;
+use afterimage_disk::__private::Spoiled;
 use afterimage_disk::disk::{Kind, Profile, SimFs};
 
 use super::Trouble;
@@ -75,7 +75,7 @@ fn is_closing(line: &str) -> bool {
     })
 }
 
-/// The gap, if the check accepts any damage to the saved files: at the end, and at the first lines.
+/// The gap, if the check accepts zeros in the saved files: at the end, and at the first lines.
 pub(super) fn ignored_damage(
     executor: &Executor<'_>,
     recording: &Recording,
@@ -93,13 +93,15 @@ pub(super) fn ignored_damage(
     }
     states.push((disk.fork(), printed));
     let mut gap = None;
-    for (state, printed) in states.iter().rev() {
-        let copies = spoiled_copies(&initial, state, &tmpdir::visible_entries(state));
-        for copy in copies.map_err(Trouble::Play)? {
-            if !executor.accepts(&copy, *printed)? {
-                return Ok(None);
-            }
-            gap = Some(Omission::AcceptsAnything);
+    for (state, acknowledged) in states.iter().rev() {
+        let spoiled = Spoiled::of(&initial, state, &tmpdir::visible_entries(state));
+        let Some(spoiled) = spoiled.map_err(Trouble::Play)? else {
+            continue;
+        };
+        match spoiled.are_verified(printed > 0, |disk| executor.accepts(disk, *acknowledged))? {
+            Some(true) => return Ok(None),
+            Some(false) => gap = Some(Omission::IgnoresContents),
+            None => (),
         }
     }
     Ok(gap)

@@ -415,7 +415,7 @@ fn the_check_of_a_silent_program_must_notice_damage() {
     shell.script("program", &format!("#!/bin/sh\n{SAVE}\nsave 1\n"));
     shell.script("reads", "#!/bin/sh\ncat $1/f; exit 0\n");
     shell.script("verifies", "#!/bin/sh\n[ ! -e $1/f ] || grep -qx 1 $1/f\n");
-    assert_blind(&shell, "--check ./reads", "./program", "garbled");
+    assert_blind(&shell, "--check ./reads", "./program", "only zeros");
     assert_sees(&shell, "--check ./reads --integrity", "./program");
     assert_sees(&shell, "--check ./verifies", "./program");
 }
@@ -484,8 +484,14 @@ fn a_check_must_verify_more_than_that_each_file_exists() {
             &format!("#!/bin/sh\nfor key in $(cat $2); do {test} $1/$key || exit; done\n"),
         )
     };
-    write("cat");
-    assert_blind(&shell, "--check ./check", program, "garbled or empty");
+    for shallow in ["test -s", "cat"] {
+        write(shallow);
+        assert_blind(&shell, "--check ./check", program, "only zeros");
+    }
+    // This data is in names, and the check has no use for the other file.
+    let marks =
+        "sh -c 'echo 1 > version; for key in a b; do : > $key; sync $key .; echo $key; done'";
+    assert_sees(&shell, "--check ./check", marks);
     write("grep $key");
     assert_sees(&shell, "--check ./check", program);
 }

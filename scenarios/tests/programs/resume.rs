@@ -10,11 +10,11 @@ use super::Shell;
 use super::reports::assert_has;
 use crate::machine::recorder;
 
-/// Counts its runs, and interrupts the command at the fifth. It reads the command's messages from
+/// Counts its runs, and interrupts the command at the seventh, which is past the probes. It reads the command's messages from
 /// descriptor 3, because a file that it opens would be an input that changes.
 const INTERRUPTS: &str = "#!/bin/sh
 echo >> \"$RUNS\"
-[ \"$(wc -l < \"$RUNS\")\" != 5 ] || { kill -INT $PPID; until grep -q stopping <&3; do :; done; }
+[ \"$(wc -l < \"$RUNS\")\" != 7 ] || { kill -INT $PPID; until grep -q stopping <&3; do :; done; }
 exec ./check \"$@\"
 ";
 

@@ -154,7 +154,7 @@ fn reports_without_coverage_are_merged_and_claim_none() {
 fn a_check_that_times_out_once_is_repeated_and_counted() {
     require!(recorder());
     let shell = Shell::for_one_file();
-    let slow = "#!/bin/sh\necho >> calls\n[ $(wc -l < calls) -ne 4 ] || exec tail -f /dev/null\n\
+    let slow = "#!/bin/sh\necho >> calls\n[ $(wc -l < calls) -ne 6 ] || exec tail -f /dev/null\n\
                 exec ./has-a \"$@\"\n";
     shell.script("slow", slow);
     let report = shell.test(

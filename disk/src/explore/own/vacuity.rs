@@ -7,7 +7,7 @@ use super::process::{self, ProcessRun};
 use super::store::{Ack, Role, StopKind};
 use super::under_test::StoreUnderTest;
 use super::{Failure, coverage};
-use crate::disk::spoil::spoiled_copies;
+use crate::disk::spoil::Spoiled;
 use crate::disk::{OpKind, OpOutcome, OpRecord, SimFs};
 use crate::explore::point::CrashKind;
 use crate::explore::search::Counts;
@@ -166,7 +166,7 @@ pub(super) fn after_pass(
     require_later_saves(under_test)
 }
 
-/// Fails if the recovery accepts any damage to the files: at the end, and at the first acknowledgements.
+/// Fails if the recovery accepts zeros in the files: at the end, and at the first acknowledgements.
 fn require_contents(under_test: &StoreUnderTest<'_>, workload: &ProcessRun) -> Result<(), Failure> {
     let at_ack = |ack: &Ack| {
         let mut later = workload.ops[ack.ops_before..].iter();
@@ -182,14 +182,20 @@ fn require_contents(under_test: &StoreUnderTest<'_>, workload: &ProcessRun) -> R
     let mut has_accepted = false;
     for point in workload.points.last().into_iter().chain(early) {
         let disk = point.crashed(&CrashKind::Kill);
-        let copies = spoiled_copies(&[], &disk, &disk.entries()).map_err(|error| {
+        let spoiled = Spoiled::of(&[], &disk, &disk.entries()).map_err(|error| {
             Failure::without_replay(format!("the workload's files can't be copied: {error}"), "")
         })?;
-        for copy in copies {
-            if process::check(under_test, &copy.fork(), point.promised).is_err() {
-                return Ok(());
-            }
-            has_accepted = true;
+        let Some(spoiled) = spoiled else {
+            continue;
+        };
+        let accepts = |copy: &SimFs| {
+            Ok::<_, !>(process::check(under_test, &copy.fork(), point.promised).is_ok())
+        };
+        let Ok(are_verified) = spoiled.are_verified(!workload.acks.is_empty(), accepts);
+        match are_verified {
+            Some(true) => return Ok(()),
+            Some(false) => has_accepted = true,
+            None => (),
         }
     }
     if !has_accepted {
@@ -197,7 +203,7 @@ fn require_contents(under_test: &StoreUnderTest<'_>, workload: &ProcessRun) -> R
     }
     let name = under_test.recovery_name();
     Err(vacuous(
-        &format!("the {name} passes even if all files are garbled or empty"),
+        &format!("the {name} passes even if all files have only zeros"),
         "It has to verify their contents. If the store may drop any of them, set `Explore::integrity`.",
     ))
 }
