@@ -82,8 +82,14 @@ impl Assertions {
         }
     }
 
-    /// The error says why the line can't be read. It may have been a failure.
-    pub fn follow(&mut self, role: GuestRole, line: &str) -> Result<Heard, String> {
+    /// The error says why the line can't be read. It may have been a failure. `mask` hides secrets in
+    /// the name, which a file of known failures may repeat.
+    pub fn follow(
+        &mut self,
+        role: GuestRole,
+        line: &str,
+        mask: impl Fn(&str) -> String,
+    ) -> Result<Heard, String> {
         let salvaged = |error| {
             let fields = assertion_fields::salvage(line).map(Value::Object);
             let assertion = fields.and_then(|it| serde_json::from_value(it).ok());
@@ -98,7 +104,7 @@ impl Assertions {
             return Ok(Heard::Other);
         };
         self.writers.insert(role);
-        let name = excerpt(&it.message, NAME_CHARS_MAX);
+        let name = excerpt(&mask(&it.message), NAME_CHARS_MAX);
         let is_unreachable = it.assert_type == AssertType::Reachability && !it.must_hit;
         let is_always = it.assert_type == AssertType::Always;
         self.can_fail |= (is_unreachable || is_always) && it.hit;
@@ -155,7 +161,9 @@ mod tests {
                 "condition": {condition}, "message": "m", "details": {{"ratio": NaN}}}}}}"#
         );
         let mut assertions = Assertions::default();
-        let heard = assertions.follow(GuestRole::Node(1), &line).unwrap();
+        let heard = assertions
+            .follow(GuestRole::Node(1), &line, str::to_owned)
+            .unwrap();
         (
             matches!(heard, Heard::Broken(_)),
             assertions.points.remove("m"),
@@ -202,7 +210,8 @@ mod tests {
                 let cut = format!(r#"{fields},"condition":{condition},"details":[{details},"#);
                 for rest in [first, cut] {
                     let line = format!(r#"{{"antithesis_assert": {{{rest}"#);
-                    let heard = Assertions::default().follow(GuestRole::Node(1), &line);
+                    let heard =
+                        Assertions::default().follow(GuestRole::Node(1), &line, str::to_owned);
                     let is_broken = matches!(heard.unwrap(), Heard::Broken(_));
                     assert_eq!(is_broken, !condition, "{line}");
                 }
@@ -212,10 +221,24 @@ mod tests {
 
     #[test]
     fn an_assertion_that_cannot_be_read_is_an_error() {
-        let follow = |line| Assertions::default().follow(GuestRole::Final, line);
+        let follow = |line| Assertions::default().follow(GuestRole::Final, line, str::to_owned);
         assert!(follow(r#"{"antithesis_assert": {"hit": true}}"#).is_err());
         assert!(follow("half a line").is_err());
         let setup = follow(r#"{"antithesis_setup": {"status": "complete"}}"#);
         assert!(matches!(setup, Ok(Heard::SetupComplete)));
+    }
+
+    #[test]
+    fn a_name_is_masked() {
+        let line = r#"{"antithesis_assert": {"assert_type": "always", "must_hit": true, "hit": true,
+            "condition": false, "message": "login with secret"}}"#;
+        let mut assertions = Assertions::default();
+        let heard = assertions.follow(GuestRole::Final, line, |text| {
+            text.replace("secret", "{$PW}")
+        });
+        assert!(
+            matches!(heard, Ok(Heard::Broken(finding)) if finding.rule.to_string() == "login with {$PW}")
+        );
+        assert!(assertions.points.contains_key("login with {$PW}"));
     }
 }

@@ -4,7 +4,7 @@
 //! such as `{$NAME}`, and the values are masked in what the programs print.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
 
@@ -114,8 +114,14 @@ impl VariableValues {
     fn add(&mut self, name: &str, value: String) {
         let lines = value.lines().map(str::trim);
         let masked = lines.filter(|line| line.chars().count() >= MASKED_CHARS_MIN);
-        self.masks
-            .extend(masked.map(|line| (line.to_owned(), reference(name))));
+        for line in masked {
+            // The details of an assertion and the operations of a history are quoted as JSON.
+            let quoted = serde_json::Value::from(line).to_string();
+            let spellings = BTreeSet::from([line, &quoted[1..quoted.len() - 1]]);
+            let spellings = spellings.into_iter().map(str::to_owned);
+            self.masks
+                .extend(spellings.map(|spelling| (spelling, reference(name))));
+        }
         self.by_reference.push((reference(name), value));
     }
 
@@ -210,6 +216,11 @@ mod tests {
         values.add("PW", "top#s\u{e9}cret".to_owned());
         assert_eq!(values.mask("got top#s\u{e9}c..."), "got {$PW}...");
         assert_eq!(values.mask("at the top..."), "at the top...");
+        values.add("KEY", r#"say "when""#.to_owned());
+        assert_eq!(
+            values.mask(r#"{"key":"say \"when\""}"#),
+            r#"{"key":"{$KEY}"}"#
+        );
         for (packet, masked) in [
             ("a top#s\u{e9}cret b", "a {$PW} b"),
             ("a top#s", "a {$PW}"),

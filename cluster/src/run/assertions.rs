@@ -32,7 +32,8 @@ impl ProgramRun {
     pub(super) fn take_assertion(&mut self, id: NodeId, stream: Stream, line: &str) {
         self.world.recorder.add_to_digest(&line);
         let (role, is_running) = (self.guest(id).role, self.guest(id).started_us.is_some());
-        let heard = self.assertions.follow(role, line);
+        let mask = |text: &str| self.cluster.variables.mask(text);
+        let heard = self.assertions.follow(role, line, mask);
         self.hear_sdk(matches!(heard, Ok(Heard::SetupComplete)));
         match heard {
             Ok(Heard::Other) => {}
