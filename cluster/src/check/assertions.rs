@@ -63,7 +63,7 @@ pub(crate) struct Assertions {
     pub has_dropped_points: bool,
     /// An assertion or a test command that can fail was evaluated.
     pub can_fail: bool,
-    /// The latest time of which an evaluated `always` can have known the nodes' data.
+    /// The latest time of which an evaluated `always` or a test command can have known the nodes' data.
     pub checked_us: Option<u64>,
     /// Such a declaration checks something only if a workload drives the program.
     pub has_declared_unreachable: bool,

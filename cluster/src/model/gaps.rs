@@ -98,8 +98,8 @@ impl GapKind {
         match self {
             NoWorkload => (CLOSABLE, "the file has no `model`, and no assertion that can fail was evaluated under a workload",
                 "add a `model` and an [[adapter]], a test template, a [final] that checks the data, or an `always` assertion beside a client that reaches the nodes, or in a node that keeps writing"),
-            UncheckedFaults => (CLOSABLE, "only assertions check the data, and none was evaluated on the nodes' data after a fault, or after a node's restart",
-                "keep asking the nodes and evaluating an `always` until the end, or add a [final] that checks the data"),
+            UncheckedFaults => (CLOSABLE, "only assertions and test commands check the data, and none was evaluated on the nodes' data after a fault, or after a node's restart",
+                "keep asking the nodes and evaluating an `always` until the end, or check the data in a [final] or an `eventually_` command"),
             NoDataOnDisk => (CLOSABLE, "the power cuts had no data to lose",
                 "store it in {data}, or leave `power-cut` out of `faults`"),
             SyncedOutside => (BLIND, "a node syncs files in {}, outside its volumes, where no I/O error or full disk strikes and a sync takes no time",

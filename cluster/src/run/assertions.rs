@@ -29,6 +29,19 @@ impl ProgramRun {
         }
     }
 
+    /// An assertion or a test command on this machine could have failed just now. Any machine but a node
+    /// knows the data only as of its last answer.
+    pub(super) fn note_check(&mut self, id: NodeId) {
+        let now_us = self.world.now_us;
+        let guest = self.guest(id);
+        let known_us = if guest.role.is_node() {
+            Some(now_us)
+        } else {
+            guest.last_data_us
+        };
+        self.assertions.checked_us = self.assertions.checked_us.max(known_us);
+    }
+
     pub(super) fn take_assertion(&mut self, id: NodeId, stream: Stream, line: &str) {
         self.world.recorder.add_to_digest(&line);
         let (role, is_running) = (self.guest(id).role, self.guest(id).started_us.is_some());
@@ -43,13 +56,7 @@ impl ProgramRun {
             Ok(Heard::Evaluated { name, is_always }) => {
                 if is_always {
                     let now_us = self.world.now_us;
-                    let heard_us = self.guest(id).last_data_us;
-                    let known_us = if role.is_node() {
-                        Some(now_us)
-                    } else {
-                        heard_us
-                    };
-                    self.assertions.checked_us = self.assertions.checked_us.max(known_us);
+                    self.note_check(id);
                     self.guest(id).own_work.note_always(now_us);
                 }
                 self.trace_program(id, LineKind::Log, "assert", || name);

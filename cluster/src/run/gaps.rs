@@ -142,11 +142,9 @@ impl ProgramRun {
             || has_unreachable
             || has_final_check;
         gaps.decide(!has_check, GapKind::NoWorkload);
-        // A template has rules of its own.
-        let has_only_assertions =
-            self.cluster.model.is_none() && self.composer.is_none() && !has_final_check;
         if has_check
-            && has_only_assertions
+            && self.cluster.model.is_none()
+            && !has_final_check
             && let Some(fault_us) = self.first_fault_to_check_us()
         {
             // Nothing shows when an `unreachable` was not reached, so the client's work stands for that.

@@ -75,7 +75,10 @@ impl ProgramRun {
                 format!("{command} is killed")
             });
         };
-        self.assertions.can_fail |= command.kind != CommandKind::First;
+        if command.kind != CommandKind::First {
+            self.assertions.can_fail = true;
+            self.note_check(machine);
+        }
         self.has_tested_by_command |= role.is_node() || self.guest(machine).has_exchanged_data();
         if status.success() {
             self.assertions.points.insert(rule_name(&command), true);

@@ -195,3 +195,22 @@ fn the_stub_of_the_instrumentation_does_not_swallow_the_assertions() {
         ["stub"]
     );
 }
+
+#[test]
+fn a_template_must_ask_the_nodes_after_their_restart() {
+    let shell = require!(with_base_image());
+    let ask = "until echo | timeout 1 nc n1 80 | grep -q '^'; do sleep 0.2; done";
+    for (check, status) in [("true", 3), (ask, 0)] {
+        let commands = [
+            ("first_ask", ask),
+            ("singleton_driver_idle", "true"),
+            ("eventually_check", check),
+        ];
+        let text = shell.replays(&harness(&shell, "", &commands), super::KILL, status, &[]);
+        assert_eq!(
+            text.contains("none was evaluated on the nodes' data"),
+            status == 3,
+            "{text}"
+        );
+    }
+}
