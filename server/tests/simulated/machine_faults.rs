@@ -15,10 +15,10 @@ use madsim::time::{sleep, timeout};
 
 use crate::kv;
 
-const LEADER: NodeId = NodeId(1);
+pub const LEADER: NodeId = NodeId(1);
 
 /// Each rule comes with a part of the failure's message.
-fn check<F>(seeds: u64, rules: &[(Rule, &str)], script: fn(Arc<World>, Client) -> F)
+pub fn check<F>(seeds: u64, rules: &[(Rule, &str)], script: fn(Arc<World>, Client) -> F)
 where
     F: Future<Output = ()> + Send + 'static,
 {
@@ -68,7 +68,7 @@ fn check_with<F>(
     }
 }
 
-async fn fill(client: &mut Client, count: u64) {
+pub async fn fill(client: &mut Client, count: u64) {
     for number in 0..count {
         client
             .propose(format!("work 0 {number} {}", "#".repeat(500)))

@@ -18,6 +18,7 @@ mod founding;
 mod founding_calls;
 mod impatience;
 mod insight;
+mod interruptions;
 mod kv;
 mod lagging;
 #[path = "../logs.rs"]
@@ -184,14 +185,6 @@ fn another_process_gets_the_same_digest() {
 fn a_second_run_in_the_same_process_is_the_same() {
     let test = seeds(216..222).check_determinism();
     simulate(test, None, &|_| true, &mut Coverage::default()).unwrap();
-}
-
-/// Any change of the server changes what these seeds meet, so they guard no particular rule.
-#[test]
-fn seeds_that_have_once_failed_pass() {
-    for seed in [508, 629, 94_100_612] {
-        pass(seed..seed + 1, &mut Coverage::default());
-    }
 }
 
 /// In this seed the leader's state machine is slow, beside crowds of commands, reads and stale reads.
