@@ -247,13 +247,13 @@ fn only_a_check_that_hears_from_the_nodes_after_a_restart_counts() {
     let client = "[[client]]";
     replays(
         client,
-        &format!("{ask}; {always}; sleep 1; {ask}; {always}"),
+        &format!("while :; do {ask}; {always}; sleep 1; done"),
         0,
         &[],
     );
     replays(
         client,
-        &format!("{ask}; {always}; sleep 1; {ask}"),
+        &format!("{ask}; {always}; while :; do {ask}; sleep 1; done"),
         3,
         &[too_early],
     );

@@ -9,6 +9,8 @@ use crate::shell::Shell;
 const SETUP_COMPLETE: &str =
     r#"echo '{"antithesis_setup": {"status": "complete"}}' >>$ANTITHESIS_OUTPUT_DIR/sdk.jsonl"#;
 
+const ASK: &str = "until echo | timeout 1 nc n1 80 | grep -q '^'; do sleep 0.2; done";
+
 /// A server that appends a line to its log and answers with the whole log, and a client with the commands.
 fn harness(shell: &Shell, sync: &str, commands: &[(&str, &str)]) -> String {
     shell.sh("rm -rf test; mkdir -p test/main", 0);
@@ -153,7 +155,7 @@ fn the_end_is_checked_after_anytime_commands_alone() {
     let shell = require!(with_base_image());
     let work = ("anytime_ask", "echo | timeout 1 nc n1 80; true");
     for name in ["finally_check", "eventually_check"] {
-        for (script, status) in [("false", 1), ("true", 0)] {
+        for (script, status) in [("false", 1), (ASK, 0)] {
             let file = harness(&shell, "", &[work, (name, script)]);
             let text = shell.replays(&file, super::KILL, status, &[]);
             assert_eq!(
@@ -199,10 +201,9 @@ fn the_stub_of_the_instrumentation_does_not_swallow_the_assertions() {
 #[test]
 fn a_template_must_ask_the_nodes_after_their_restart() {
     let shell = require!(with_base_image());
-    let ask = "until echo | timeout 1 nc n1 80 | grep -q '^'; do sleep 0.2; done";
-    for (check, status) in [("true", 3), (ask, 0)] {
+    for (check, status) in [("true", 3), (ASK, 0)] {
         let commands = [
-            ("first_ask", ask),
+            ("first_ask", ASK),
             ("singleton_driver_idle", "true"),
             ("eventually_check", check),
         ];
