@@ -13,7 +13,7 @@ use afterimage_sim::__private::atomic::parent_of;
 use crate::cli::{self, ComposeArgs};
 use crate::cluster::user_variables;
 use crate::error::Error;
-use crate::out::Out;
+use crate::out::{Out, privacy};
 use crate::status::Status;
 
 /// In the order in which Docker looks for them.
@@ -70,7 +70,14 @@ pub fn compose(args: &ComposeArgs) -> Result<Status, Error> {
         env: user_variables(),
     });
     let converted = converted.map_err(Error::Other)?;
-    match File::create_new(&path).and_then(|mut file| file.write_all(converted.text.as_bytes())) {
+    for source in &converted.sources {
+        privacy::note_source(source);
+    }
+    let write = |mut file: File| {
+        privacy::restrict(&file, &path)?;
+        file.write_all(converted.text.as_bytes())
+    };
+    match File::create_new(&path).and_then(write) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
             let what =
                 "it exists already, so nothing was written; remove it, or name another with --out";

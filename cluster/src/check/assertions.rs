@@ -83,7 +83,7 @@ impl Assertions {
     }
 
     /// The error says why the line can't be read. It may have been a failure. `mask` hides secrets in
-    /// the name, which a file of known failures may repeat.
+    /// the name and the details.
     pub fn follow(
         &mut self,
         role: GuestRole,
@@ -121,9 +121,9 @@ impl Assertions {
         Ok(if !it.hit {
             Heard::Other
         } else if is_unreachable {
-            Heard::Broken(it.violation(&name, role, "has reached what is unreachable"))
+            Heard::Broken(it.violation(&name, role, "has reached what is unreachable", mask))
         } else if is_always && !it.condition {
-            Heard::Broken(it.violation(&name, role, "has failed its assertion"))
+            Heard::Broken(it.violation(&name, role, "has failed its assertion", mask))
         } else {
             Heard::Evaluated { name, is_always }
         })
@@ -131,7 +131,13 @@ impl Assertions {
 }
 
 impl Assertion {
-    fn violation(&self, name: &str, role: GuestRole, what: &str) -> Finding {
+    fn violation(
+        &self,
+        name: &str,
+        role: GuestRole,
+        what: &str,
+        mask: impl Fn(&str) -> String,
+    ) -> Finding {
         let mut detail = format!("{role} {what}");
         if let Some(file) = self.location["file"].as_str() {
             detail += &format!(" at {file}:{}", self.location["begin_line"]);
@@ -141,7 +147,7 @@ impl Assertion {
         }
         let (rule, detail) = (
             RuleId::Own(interned(name)),
-            excerpt(&detail, DETAIL_CHARS_MAX),
+            excerpt(&mask(&detail), DETAIL_CHARS_MAX),
         );
         match role {
             GuestRole::Node(number) => Finding::of_node(NodeId(number.into()), rule, detail),

@@ -37,6 +37,8 @@ pub struct Converted {
     pub left_out: Vec<String>,
     /// What was changed or guessed.
     pub notes: Vec<String>,
+    /// The compose files from which the text may quote.
+    pub sources: Vec<PathBuf>,
 }
 
 /// Each text has the services that it concerns.
@@ -44,6 +46,8 @@ pub struct Converted {
 struct Remarks {
     left_out: BTreeMap<String, BTreeSet<String>>,
     notes: BTreeMap<String, BTreeSet<String>>,
+    /// The compose files that were read.
+    sources: Vec<PathBuf>,
 }
 
 impl Remarks {
@@ -103,5 +107,6 @@ pub fn convert_compose(options: &ComposeOptions) -> Result<Converted, String> {
         text,
         left_out,
         notes,
+        sources: remarks.sources,
     })
 }

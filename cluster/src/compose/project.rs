@@ -126,6 +126,7 @@ impl Reader<'_> {
             reject_unsupported_tags: true,
             with_snippet: false,
         };
+        self.remarks.sources.push(path.to_owned());
         let in_file = |why: String| format!("{}: {why}", path.display());
         let parsed = serde_saphyr::from_str_with_options(&read_text(path)?, options);
         let mut document: Value = parsed.map_err(|error| in_file(error.to_string()))?;

@@ -115,10 +115,7 @@ impl VariableValues {
         let lines = value.lines().map(str::trim);
         let masked = lines.filter(|line| line.chars().count() >= MASKED_CHARS_MIN);
         for line in masked {
-            // The details of an assertion and the operations of a history are quoted as JSON.
-            let quoted = serde_json::Value::from(line).to_string();
-            let spellings = BTreeSet::from([line, &quoted[1..quoted.len() - 1]]);
-            let spellings = spellings.into_iter().map(str::to_owned);
+            let spellings = json_spellings(line).into_iter();
             self.masks
                 .extend(spellings.map(|spelling| (spelling, reference(name))));
         }
@@ -172,6 +169,32 @@ impl VariableValues {
     }
 }
 
+/// The text itself, and as it is quoted in JSON: by us, by Go, which escapes HTML, and by Python, which
+/// escapes all but ASCII.
+fn json_spellings(text: &str) -> BTreeSet<String> {
+    let quoted = serde_json::Value::from(text).to_string();
+    let escaping = |is_escaped: fn(char) -> bool| {
+        let spell = |letter: char| {
+            if !is_escaped(letter) {
+                return letter.to_string();
+            }
+            let units = letter.encode_utf16(&mut [0; 2]).to_vec();
+            String::from_iter(units.iter().map(|unit| format!("\\u{unit:04x}")))
+        };
+        String::from_iter(quoted[1..quoted.len() - 1].chars().map(spell))
+    };
+    let rules: [fn(char) -> bool; 3] = [
+        |_| false,
+        |letter| "&<>".contains(letter),
+        |letter| !letter.is_ascii(),
+    ];
+    rules
+        .map(escaping)
+        .into_iter()
+        .chain([text.to_owned()])
+        .collect()
+}
+
 /// The first pair that matches at a place counts. What has been put in is not searched again.
 fn replace_all(mut text: &str, pairs: &[(String, String)]) -> String {
     if !pairs.iter().any(|(old, _)| text.contains(old)) {
@@ -216,6 +239,7 @@ mod tests {
         values.add("PW", "top#s\u{e9}cret".to_owned());
         assert_eq!(values.mask("got top#s\u{e9}c..."), "got {$PW}...");
         assert_eq!(values.mask("at the top..."), "at the top...");
+        assert_eq!(values.mask(r"top#s\u00e9cret"), "{$PW}");
         values.add("KEY", r#"say "when""#.to_owned());
         assert_eq!(
             values.mask(r#"{"key":"say \"when\""}"#),

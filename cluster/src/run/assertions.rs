@@ -67,8 +67,7 @@ impl ProgramRun {
                     self.begin_faults_if_ready();
                 }
             }
-            Ok(Heard::Broken(mut violation)) => {
-                violation.detail = self.cluster.variables.mask(&violation.detail);
+            Ok(Heard::Broken(violation)) => {
                 self.trace_program(id, LineKind::Log, "assert", || {
                     format!("{}: {}", violation.rule, violation.detail)
                 });

@@ -404,3 +404,22 @@ fn a_variable_that_has_no_value_any_more_is_named() {
     let text = shell.prints(campaign, 2, &[".env: line 2"]);
     assert!(!text.contains("secret-"), "{text}");
 }
+
+#[test]
+fn a_cluster_file_is_as_private_as_its_compose_files() {
+    let shell = require!(with_base_image());
+    shell.put(
+        "compose.yaml",
+        "services:\n  db:\n    extends: { file: common.yaml, service: db }\n",
+    );
+    shell.put(
+        "common.yaml",
+        "services:\n  db:\n    image: base\n    command: [sleep, '9']\n",
+    );
+    for mode in ["644", "600"] {
+        let convert = "umask 022; rm -f cluster.toml; afterimage compose --images images >log";
+        let line =
+            format!("chmod 755 .; chmod {mode} common.yaml; {convert}; stat -c %a cluster.toml");
+        assert_eq!(shell.sh(&line, 0).trim(), mode);
+    }
+}
