@@ -108,7 +108,7 @@ pub fn search_from<'a>(
         crash_recoveries(recording, explore, &checker, &explained)?;
     second.is_complete &= explained.sound.len() < SOUND_MAX;
     let caveats = checker.oracle.caveats(&explained.findings)?;
-    let blind_check = blind_check.filter(|_| !caveats.left_out.iter().any(opens_nothing));
+    let blind_check = blind_check.filter(|_| !caveats.left_out.iter().any(sees_nothing));
     let omissions = (caveats.left_out.into_iter().chain(blind_check))
         .chain(hidden_states(recording, !old_or_new))
         .chain(unrecorded(recording, checking))
@@ -167,9 +167,12 @@ pub fn search_from<'a>(
     })
 }
 
-/// That gap is the cause of any that a probe of the check finds.
-fn opens_nothing(omission: &Omission) -> bool {
-    matches!(omission, Omission::OpensNothing { .. })
+/// Such a gap is the cause of any that a probe of the check finds.
+fn sees_nothing(omission: &Omission) -> bool {
+    matches!(
+        omission,
+        Omission::OpensNothing { .. } | Omission::ShowsNoChange | Omission::ShowsNoLoss
+    )
 }
 
 /// What a limit has kept out of the recording.

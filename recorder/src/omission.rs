@@ -103,6 +103,11 @@ pub(crate) enum Omission {
     )]
     UnshownSave(String),
     #[error(
+        "whether any data survives: --observe prints the same if the files that the program has saved have \
+         only zeros. Make it print their contents, or pass --integrity"
+    )]
+    ShowsNoContents,
+    #[error(
         "whether any data survives: --observe prints the same for the program's files and for an \
          empty directory, as the reader of a cache does. So only damaged files are found. Make it \
          print the stored data, or pass --integrity"
@@ -331,7 +336,7 @@ impl Omission {
         match self {
             // These hide only the loss of acknowledged data, which `--integrity` permits.
             LateOutput | NoCheck | IgnoresAcknowledgements | ShowsNoChange | ShowsNoLoss
-            | UnshownSave(_) | IgnoresContents | NoLaterSave | CheckNeverSaves(_)
+            | UnshownSave(_) | ShowsNoContents | IgnoresContents | NoLaterSave | CheckNeverSaves(_)
             | PrintsEarly | SavesAfterLastLine | SavesAfterLine | IgnoresLines
             | IgnoresLaterAcknowledgements => {
                 tests_durability.then_some(GapClass::Blind)

@@ -43,19 +43,25 @@ impl Spoiled {
         }))
     }
 
-    /// Whether the check verifies the contents of these files. `None` if it has no use for them: its data
-    /// may be in names, beside a log. That needs acknowledgements, whose loss the check is shown to notice.
+    /// Whether the check verifies the contents of these files. `None` if they `may_be_unrelated` to the data,
+    /// and the check does not need them.
     pub fn are_verified<E>(
         &self,
-        has_acknowledgements: bool,
+        may_be_unrelated: bool,
         mut accepts: impl FnMut(&SimFs) -> Result<bool, E>,
     ) -> Result<Option<bool>, E> {
         if !accepts(&self.zeroed)? {
             return Ok(Some(true));
         }
-        let is_irrelevant = has_acknowledgements && accepts(&self.removed)?;
+        let is_irrelevant = may_be_unrelated && accepts(&self.removed)?;
         Ok((!is_irrelevant).then_some(false))
     }
+}
+
+/// Whether the later acknowledgements stand only for names: no file has got bytes since the `first` one. The
+/// bytes from before may then be unrelated to the data, as those of a version number are.
+pub fn saves_only_names(first: &SimFs, end: &SimFs, entries: &[Entry]) -> io::Result<bool> {
+    Ok(Spoiled::of(&first.entries(), end, entries)?.is_none())
 }
 
 fn kinds(entries: &[Entry]) -> BTreeMap<&str, &Kind> {

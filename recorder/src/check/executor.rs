@@ -153,14 +153,30 @@ impl<'a> Executor<'a> {
     /// Whether the check is shown to accept files that it should reject. A check may wait for data
     /// that never comes, so it gets only a part of the search's time.
     pub fn accepts(&self, disk: &SimFs, acknowledged: usize) -> Result<bool, Trouble> {
-        if self.explore.integrity || !self.budget.has_time() {
+        Ok(self
+            .probe(disk, acknowledged)?
+            .is_some_and(|seen| seen.verdict.is_ok()))
+    }
+
+    /// The same for an observer: whether it is shown to print for `spoiled` what it prints for `intact`.
+    pub fn shows_same(&self, intact: &SimFs, spoiled: &SimFs) -> Result<bool, Trouble> {
+        let seen = self.probe(spoiled, /* acknowledged */ 0)?;
+        let Some(seen) = seen.filter(|seen| seen.verdict.is_ok()) else {
             return Ok(false);
+        };
+        Ok(unless_halted(self.observe_in_time(intact, Cache::Use))? == Some(seen))
+    }
+
+    /// `None` if no probe is wanted, or the time is up.
+    fn probe(&self, disk: &SimFs, acknowledged: usize) -> Result<Option<Observation>, Trouble> {
+        if self.explore.integrity || !self.budget.has_time() {
+            return Ok(None);
         }
         let limit = self.explore.check_limit.min(self.explore.time / 4);
         let entries = tmpdir::visible_entries(disk);
         let (seen, _) =
             self.with_slot(|slot| self.files.run(slot, disk, &entries, acknowledged, limit))?;
-        Ok(seen.verdict.is_ok())
+        Ok(Some(seen))
     }
 
     /// Runs the check once, to see what it does with the files.

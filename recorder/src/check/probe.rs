@@ -3,7 +3,7 @@
 //! A check that works rejects the initial files once a save is acknowledged, and the files of that
 //! first save once another is. It also rejects files that are spoiled. Several lines are tried, because the program may delete what it has saved.
 
-use afterimage_disk::__private::Spoiled;
+use afterimage_disk::__private::{Spoiled, saves_only_names};
 use afterimage_disk::disk::{Kind, Profile, SimFs};
 
 use super::Trouble;
@@ -75,11 +75,12 @@ fn is_closing(line: &str) -> bool {
     })
 }
 
-/// The gap, if the check accepts zeros in the saved files: at the end, and at the first lines.
-pub(super) fn ignored_damage(
-    executor: &Executor<'_>,
+/// Whether zeros in the saved files go unnoticed: at the end, and at the first lines. `accepts` gets the intact
+/// files, the spoiled ones, and the number of lines.
+pub(super) fn ignores_contents(
     recording: &Recording,
-) -> Result<Option<Omission>, Trouble> {
+    accepts: impl Fn(&SimFs, &SimFs, usize) -> Result<bool, Trouble>,
+) -> Result<bool, Trouble> {
     let disk = prepare(recording, Profile::EXT4_ORDERED).map_err(Trouble::Play)?;
     let initial = disk.entries();
     let mut player = Player::new(recording, &disk).map_err(Trouble::Play)?;
@@ -92,19 +93,22 @@ pub(super) fn ignored_damage(
         }
     }
     states.push((disk.fork(), printed));
-    let mut gap = None;
-    for (state, acknowledged) in states.iter().rev() {
+    let entries = tmpdir::visible_entries(&disk);
+    let may_be_unrelated =
+        printed > 1 && saves_only_names(&states[0].0, &disk, &entries).map_err(Trouble::Play)?;
+    let mut has_accepted = false;
+    for (state, lines) in states.iter().rev() {
         let spoiled = Spoiled::of(&initial, state, &tmpdir::visible_entries(state));
         let Some(spoiled) = spoiled.map_err(Trouble::Play)? else {
             continue;
         };
-        match spoiled.are_verified(printed > 0, |disk| executor.accepts(disk, *acknowledged))? {
-            Some(true) => return Ok(None),
-            Some(false) => gap = Some(Omission::IgnoresContents),
+        match spoiled.are_verified(may_be_unrelated, |copy| accepts(state, copy, *lines))? {
+            Some(true) => return Ok(false),
+            Some(false) => has_accepted = true,
             None => (),
         }
     }
-    Ok(gap)
+    Ok(has_accepted)
 }
 
 fn contents(disk: &SimFs) -> Vec<(String, Kind)> {

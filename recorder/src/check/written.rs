@@ -5,7 +5,7 @@ use afterimage_disk::explain::Finding;
 
 use super::executor::{Cache, Executor};
 use super::oracle::{Attempt, Caveats, Halt, Oracle};
-use super::probe::{ignored_damage, ignored_lines};
+use super::probe::{ignored_lines, ignores_contents};
 use super::{Check, Trouble, Verdict};
 use crate::omission::Omission;
 use crate::recording::Recording;
@@ -40,10 +40,11 @@ impl<'a> Oracle<'a> for WrittenCheck<'a> {
         if matches!(self.check, Check::Restart(_)) {
             return Ok(None);
         }
-        match ignored_lines(&self.executor, recording)? {
-            None => ignored_damage(&self.executor, recording),
-            gap => Ok(gap),
+        if let Some(gap) = ignored_lines(&self.executor, recording)? {
+            return Ok(Some(gap));
         }
+        let accepts = |_: &SimFs, spoiled: &SimFs, lines| self.executor.accepts(spoiled, lines);
+        Ok(ignores_contents(recording, accepts)?.then_some(Omission::IgnoresContents))
     }
 
     fn caveats(&self, _findings: &[Finding]) -> Result<Caveats, Trouble> {

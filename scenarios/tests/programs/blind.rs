@@ -79,7 +79,10 @@ fn a_check_must_miss_what_was_acknowledged() {
 fn a_check_must_miss_more_than_the_first_save() {
     require!(recorder());
     let shell = Shell::new();
-    shell.script("exists", "#!/bin/sh\n! grep -q saved $2 || [ -s $1/f ]\n");
+    shell.script(
+        "exists",
+        "#!/bin/sh\n! grep -q saved $2 || grep -qs '[0-9]' $1/f\n",
+    );
     shell.script(
         "counts",
         "#!/bin/sh\n[ \"$(cat $1/f || echo 0)\" -ge $(grep -c saved $2) ]\n",
@@ -492,6 +495,15 @@ fn a_check_must_verify_more_than_that_each_file_exists() {
     let marks =
         "sh -c 'echo 1 > version; for key in a b; do : > $key; sync $key .; echo $key; done'";
     assert_sees(&shell, "--check ./check", marks);
+    let in_dirs = "sh -c 'for key in a b; do mkdir -p $key; echo $key > $key/f; sync $key/f $key .; echo $key; done'";
+    write("ls");
+    assert_blind(&shell, "--check ./check", in_dirs, "only zeros");
+    let options = |observer| format!("--no-later-saves --observe '{observer}'");
+    let replaces =
+        "sh -c 'for key in a b; do echo $key > .t; sync .t; mv .t $key; sync .; echo $key; done'";
+    assert_blind(&shell, &options("ls"), replaces, "only zeros");
+    assert_sees(&shell, &options("cat a b 2>&-; :"), replaces);
+    assert_sees(&shell, &options("ls a b 2>&-; :"), marks);
     write("grep $key");
     assert_sees(&shell, "--check ./check", program);
 }

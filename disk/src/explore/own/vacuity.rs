@@ -7,7 +7,7 @@ use super::process::{self, ProcessRun};
 use super::store::{Ack, Role, StopKind};
 use super::under_test::StoreUnderTest;
 use super::{Failure, coverage};
-use crate::disk::spoil::Spoiled;
+use crate::disk::spoil::{Spoiled, saves_only_names};
 use crate::disk::{OpKind, OpOutcome, OpRecord, SimFs};
 use crate::explore::point::CrashKind;
 use crate::explore::search::Counts;
@@ -179,19 +179,27 @@ fn require_contents(under_test: &StoreUnderTest<'_>, workload: &ProcessRun) -> R
         .iter()
         .take(SPOILED_ACKS_MAX)
         .filter_map(at_ack);
+    let no_copy = |error| {
+        Failure::without_replay(format!("the workload's files can't be copied: {error}"), "")
+    };
+    let mut may_be_unrelated = false;
+    if let [first, _, ..] = &workload.acks[..]
+        && let Some((first, end)) = at_ack(first).zip(workload.points.last())
+    {
+        may_be_unrelated =
+            saves_only_names(&first.disk, &end.disk, &end.disk.entries()).map_err(no_copy)?;
+    }
     let mut has_accepted = false;
     for point in workload.points.last().into_iter().chain(early) {
         let disk = point.crashed(&CrashKind::Kill);
-        let spoiled = Spoiled::of(&[], &disk, &disk.entries()).map_err(|error| {
-            Failure::without_replay(format!("the workload's files can't be copied: {error}"), "")
-        })?;
+        let spoiled = Spoiled::of(&[], &disk, &disk.entries()).map_err(no_copy)?;
         let Some(spoiled) = spoiled else {
             continue;
         };
         let accepts = |copy: &SimFs| {
             Ok::<_, !>(process::check(under_test, &copy.fork(), point.promised).is_ok())
         };
-        let Ok(are_verified) = spoiled.are_verified(!workload.acks.is_empty(), accepts);
+        let Ok(are_verified) = spoiled.are_verified(may_be_unrelated, accepts);
         match are_verified {
             Some(true) => return Ok(()),
             Some(false) => has_accepted = true,

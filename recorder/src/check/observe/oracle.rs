@@ -16,9 +16,11 @@ use super::early::{idle_lines, late_data, unshown_line};
 use super::{Moment, Observation, Observer};
 use crate::check::executor::{Cache, Executor};
 use crate::check::oracle::{Attempt, Caveats, Halt, Oracle, unless_halted};
+use crate::check::probe::ignores_contents;
 use crate::check::{Trouble, Verdict};
 use crate::lock;
 use crate::omission::Omission;
+use crate::recording::Recording;
 
 pub struct Observing<'a> {
     observer: Arc<Observer<'a>>,
@@ -76,6 +78,12 @@ impl<'a> Oracle<'a> for Observing<'a> {
 
     fn executor(&self) -> Option<&Executor<'a>> {
         Some(&self.executor)
+    }
+
+    fn probe(&self, recording: &Recording) -> Result<Option<Omission>, Trouble> {
+        let shows_same =
+            |intact: &SimFs, spoiled: &SimFs, _lines| self.executor.shows_same(intact, spoiled);
+        Ok(ignores_contents(recording, shows_same)?.then_some(Omission::ShowsNoContents))
     }
 
     fn begin(&self, files: &SimFs, _verdict: Attempt<'_>) -> Result<(), Trouble> {
