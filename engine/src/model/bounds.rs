@@ -29,6 +29,8 @@ pub(super) struct Bounds {
     pub spares_last_nonce: bool,
     /// Envelopes name their sender's members. Without that, a search tests the wait for unknown peers alone.
     pub names_members: bool,
+    /// A founder that keeps all committed entries. The outlooks of the others are checked against it.
+    pub survivor: Option<u64>,
 }
 
 /// Three voters, of which the first has been elected.
@@ -47,6 +49,7 @@ pub(super) const THREE: Bounds = Bounds {
     has_late_witnesses: false,
     spares_last_nonce: false,
     names_members: true,
+    survivor: None,
 };
 
 impl Bounds {

@@ -1,6 +1,7 @@
 //! The guarantees of `docs/loss.md`: if one of them applies to a state, a continuation without
 //! faults repairs all members and commits a new entry on each.
 
+use super::Group;
 use super::exchange::{Cluster, Exchange};
 use super::member::{Input, Member};
 use super::safety::Violation;
@@ -81,8 +82,42 @@ impl<'a> Continuation<'a> {
         Err(Violation::NoRecovery)
     }
 
+    /// No member shows an operator less than the survivor has. If the members wait, each one in doubt
+    /// comes to show that much, while all removed servers are down.
+    pub fn check_outlooks(&mut self, survivor: NodeId) -> Result<(), Violation> {
+        let committed = Index(self.cluster.history.committed().len() as u64);
+        self.check_no_outlook_below(committed)?;
+        let members = self.cluster.member(survivor, self.table).raft.membership();
+        let reach = Group::from_iter(members.voters.iter().chain(&members.learners).copied());
+        for trigger in [Trigger::Election(survivor), Trigger::Nothing] {
+            self.take(Step::new(trigger, reach))?;
+        }
+        self.check_no_outlook_below(committed)?;
+        let members = || reach.ids().map(|id| self.cluster.member(id, self.table));
+        if members().any(|member| member.raft.is_leader()) {
+            return Ok(());
+        }
+        let silent =
+            members().find(|member| member.doubt().is_some() && member.saved().outlook.is_none());
+        silent.map_or(Ok(()), |member| Err(Violation::NoOutlook(member.id())))
+    }
+
+    fn check_no_outlook_below(&self, index: Index) -> Result<(), Violation> {
+        let shows_less = |member: &&Member| {
+            member
+                .saved()
+                .outlook
+                .is_some_and(|shown| shown.kept < index)
+        };
+        let wrong = self.cluster.members(self.table).find(shows_less);
+        wrong.map_or(Ok(()), |member| Err(Violation::WrongOutlook(member.id())))
+    }
+
     fn step(&mut self, trigger: Trigger) -> Result<(), Violation> {
-        let step = Step::new(trigger, self.cluster.all);
+        self.take(Step::new(trigger, self.cluster.all))
+    }
+
+    fn take(&mut self, step: Step) -> Result<(), Violation> {
         let mut exchange = Exchange::new(self.table, self.cluster, step);
         let outcome = exchange.run();
         self.cluster = exchange.cluster;
@@ -130,8 +165,7 @@ impl<'a> Continuation<'a> {
         };
         let (id, index) = (leader.id(), leader.log.digests.len() + 1);
         let members = leader.raft.membership();
-        let members =
-            super::Group::from_iter(members.voters.iter().chain(&members.learners).copied());
+        let members = Group::from_iter(members.voters.iter().chain(&members.learners).copied());
         if (members.ids()).any(|id| self.cluster.member(id, self.table).doubt().is_some()) {
             return Ok(false);
         }

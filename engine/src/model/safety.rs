@@ -30,6 +30,8 @@ pub(super) enum Violation {
     HistoryLost(NodeId),
     ForkIgnored(NodeId),
     FalseFork(NodeId),
+    WrongOutlook(NodeId),
+    NoOutlook(NodeId),
     EndlessExchange,
     NoRecovery,
 }
@@ -95,6 +97,15 @@ impl fmt::Display for Violation {
             }
             Self::ForkIgnored(id) => write!(f, "member {id} has met another history, and goes on"),
             Self::FalseFork(id) => write!(f, "member {id} reports a fork within the fault model"),
+            Self::WrongOutlook(id) => {
+                write!(
+                    f,
+                    "member {id} shows the loss of entries that a survivor has"
+                )
+            }
+            Self::NoOutlook(id) => {
+                write!(f, "member {id} hears all members, and shows no outlook")
+            }
             Self::EndlessExchange => f.write_str("the members exchange messages without an end"),
             Self::NoRecovery => f.write_str("the cluster does not recover"),
         }

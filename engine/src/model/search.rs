@@ -73,7 +73,9 @@ impl Search {
         for _ in 0..self.bounds.steps_max() {
             for parent in level.clone() {
                 for step in self.choices(parent, self.bounds) {
+                    let known = self.states.len();
                     self.visit(parent, step)?;
+                    (known..self.states.len()).try_for_each(|at| self.check_outlooks(at))?;
                 }
             }
             level = level.end..self.states.len();
@@ -157,6 +159,16 @@ impl Search {
         let outcome = continuation.run(&mut self.recovers);
         let steps = continuation.steps;
         outcome.map_err(|violation| self.explain(violation, self.states.len() - 1, steps))
+    }
+
+    fn check_outlooks(&mut self, at: usize) -> Result<(), Counterexample> {
+        let Some(survivor) = self.bounds.survivor else {
+            return Ok(());
+        };
+        let mut continuation = Continuation::new(&mut self.table, self.states[at].0.cluster);
+        let outcome = continuation.check_outlooks(NodeId(survivor));
+        let steps = continuation.steps;
+        outcome.map_err(|violation| self.explain(violation, at, steps))
     }
 
     /// `after`: the steps that follow the state at this place.

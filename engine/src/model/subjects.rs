@@ -558,6 +558,26 @@ pub(super) const DEAD_REMOVAL: Bounds = Bounds {
     ..THREE
 };
 
+/// The founder 3 was replaced by member 4. The founder 2 and the joiner 4 are wiped, and member 1 has
+/// everything.
+pub(super) const REPLACED_FOUNDER: Bounds = Bounds {
+    members: 4,
+    opening: &[
+        "1 campaigns [1 2 3]",
+        "1 adds 4 [1 2 3 4]",
+        "1 promotes 4 [1 2 3 4]",
+        "1 removes 3 [1 2 4]",
+        "2 is wiped [2]",
+        "4 is wiped [4]",
+    ],
+    victims: &[2, 4],
+    survivor: Some(1),
+    limits: &[(Snapshots, 1), (Restarts, 1), (Consents, 1)],
+    more: &[(Cuts, 1)],
+    more_steps: 0,
+    ..THREE
+};
+
 /// Member 1 is removed, and has the only snapshot that is left, but not its term.
 pub(super) const REMOVED_HOLDER: Bounds = Bounds {
     members: 2,

@@ -66,6 +66,11 @@ impl Raft {
         self.members.changed_at() == Index(0)
     }
 
+    /// The index of the newest change of the members, or the snapshot's end if that is later.
+    pub(crate) fn members_changed_at(&self) -> Index {
+        self.members.changed_at()
+    }
+
     /// The membership before the newest change, unless that change is known to be committed.
     pub(crate) fn membership_if_undone(&self) -> Option<&Membership> {
         let may_be_undone = self.members.changed_at() > self.commit_index;

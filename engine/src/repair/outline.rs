@@ -9,7 +9,8 @@ pub(crate) struct Outline {
     pub committed: Index,
     /// The terms of the entries in the files that were set aside.
     pub aside: Vec<TermStart>,
-    /// The members by the sender's log, without the sender and the receiver.
+    /// The members by the sender's log, without the sender and the receiver. With holdings, a sender
+    /// that knows the voters adds those whose removal may be undone, and itself to show that it has.
     pub others: Vec<NodeId>,
 }
 

@@ -330,6 +330,12 @@ pub enum Rule {
     TheBestLogWinsAfterALoss,
     /// That includes a member whose removal is not known to be committed.
     UncommittedRemovalsAreAwaited,
+    /// A peer's commit of that removal ends the wait too.
+    PeersShowCommittedRemovals,
+    /// A member whose log a peer's supersedes waits for the members that the peer names.
+    NewerLogsNameTheMembers,
+    /// A member that knows no members records no outlook.
+    OutlooksNeedMembers,
 
     // --- resources, and acts that need a cause
     /// The cleaner closes a replaced snapshot, even if it has no file to unlink.

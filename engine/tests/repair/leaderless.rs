@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use afterimage_engine::fs::OsFs;
 use afterimage_engine::inspect::{Inspector, Member};
+use afterimage_engine::raft::Change;
 use afterimage_engine::repair::RepairEvent;
 use afterimage_engine::{Index, NodeId};
 
@@ -164,6 +165,60 @@ fn a_wiped_member_that_starts_first_waits_for_those_that_it_no_longer_knows() {
         assert!(cluster.leader().is_none(), "{founders}");
         open(&mut cluster, 3);
         assert_keeps(&mut cluster, last);
+    }
+}
+
+#[test]
+fn wiped_members_show_the_survivors_log_and_wait_for_no_removed_founder() {
+    for has_snapshot in [false, true] {
+        let mut cluster = three();
+        let joiner = cluster.add_learner();
+        cluster.change(Change::Promote(joiner));
+        cluster.transfer(joiner.0);
+        cluster.change(Change::Remove(NodeId(3)));
+        cluster.close(3);
+        if has_snapshot {
+            purge(&mut cluster);
+        }
+        cluster.ticks(20);
+        let last = cluster.node(1).applied_index();
+        cluster.may_found = false;
+        for id in [2, 4] {
+            fs::remove_dir_all(cluster.close(id)).unwrap();
+        }
+        cluster.open(4).unwrap();
+        cluster.close(1);
+        cluster.ticks(30);
+        assert_eq!(
+            inspector(&mut cluster, 4)
+                .member()
+                .unwrap()
+                .unwrap()
+                .outlook,
+            None
+        );
+
+        let members = [1, 2, 4];
+        let open_members = |cluster: &mut Cluster| {
+            for id in members {
+                cluster.open(id).unwrap();
+            }
+            cluster.ticks(120);
+        };
+        open_members(&mut cluster);
+        for id in [2, 4] {
+            assert_eq!(cluster.node(id).repair_status().unheard, [], "{id}");
+        }
+        for id in [2, 4] {
+            let inspector = inspector(&mut cluster, id);
+            let outlook = inspector.member().unwrap().unwrap().outlook;
+            assert_eq!(outlook.map(|shown| shown.kept), Some(last), "{id}");
+            inspector.accept_loss(&*cluster.env).unwrap();
+        }
+        open_members(&mut cluster);
+        for id in members {
+            assert!(cluster.node(id).applied_index() > last, "{id}");
+        }
     }
 }
 

@@ -26,6 +26,7 @@
 
 use std::cmp::Reverse;
 
+use super::awaited::knows_voters;
 use super::{Context, Protocol};
 use crate::defensive::defensive;
 use crate::ids::{Index, NodeId};
@@ -171,14 +172,22 @@ impl Protocol {
             }
         };
         let last = envelope.snapshot_end().unwrap_or(raft.history.last);
-        let members = raft.membership();
-        let members = members.voters.iter().chain(&members.learners).copied();
-        let is_other = |id: &NodeId| *id != envelope.from && *id != envelope.to;
+        let mut others = if matches!(envelope.note(), Some(Note::Holdings(_))) && knows_voters(raft)
+        {
+            let mut required = self.required_by_log(raft);
+            required.insert(envelope.from);
+            Vec::from_iter(required)
+        } else {
+            let members = raft.membership();
+            let members = members.voters.iter().chain(&members.learners).copied();
+            members.filter(|id| *id != envelope.from).collect()
+        };
+        others.retain(|id| *id != envelope.to);
         Outline {
             history: raft.history.between(first_needed.min(committed), last),
             committed,
             aside: self.terms_aside.clone(),
-            others: members.filter(is_other).collect(),
+            others,
         }
     }
 

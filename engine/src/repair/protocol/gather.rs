@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::awaited::Roster;
 use super::{Context, Protocol};
 use crate::defensive::defensive;
 use crate::entry::{Entry, fitting};
@@ -41,6 +42,10 @@ pub(super) struct Gather {
     pub outranked: BTreeSet<NodeId>,
     /// The end of the best log, once a loss is accepted and all members were heard.
     pub best: Option<Position>,
+    /// Of the peers in `holdings` that know the members.
+    pub rosters: BTreeMap<NodeId, Roster>,
+    /// The last entry of this log that a peer has shown to be committed.
+    pub committed: Position,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,6 +59,7 @@ impl Gather {
     /// The peer's new incarnation may have less, and may have lost a later term.
     pub fn forget(&mut self, id: NodeId) {
         self.holdings.remove(&id);
+        self.rosters.remove(&id);
         self.outranked.remove(&id);
     }
 }
@@ -75,6 +81,7 @@ impl Protocol {
         let gather = &mut self.gather;
         (gather.heard_ticks).retain(|_, tick| now - *tick < HEARD_TIMEOUTS * timeout);
         (gather.holdings).retain(|id, _| *id == own || gather.heard_ticks.contains_key(id));
+        (gather.rosters).retain(|id, _| gather.holdings.contains_key(id));
         let is_in_doubt = |(id, held): (&NodeId, &Holdings)| *id != own && held.doubt.is_some();
         let has_doubt = cx.raft.doubt().is_some() || gather.holdings.iter().any(is_in_doubt);
         if cx.raft.is_in_lease() || !has_doubt {

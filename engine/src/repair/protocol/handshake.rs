@@ -134,6 +134,9 @@ impl Protocol {
         }
         // A hello binds it to nothing, and its own set-aside entries may yet name another witness.
         self.is_starting &= hello.is_some();
+        if let Some(Note::Holdings(_)) = envelope.note() {
+            self.note_roster(from, &envelope.outline, cx.raft);
+        }
         match envelope.content {
             Content::Raft(message) => {
                 if matches!(message.body, Body::HeartbeatReply { .. }) {

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use super::awaited::knows_voters;
 use super::{Context, Protocol};
 use crate::defensive::defensive;
 use crate::ids::{NodeId, Term};
@@ -26,14 +27,26 @@ impl Protocol {
         let Some(best) = Salvage::of(&all) else {
             return;
         };
-        if !is_hasty && !self.unheard(cx.raft).is_empty() {
+        let knows_members = self.knows_members(cx.raft);
+        let misses_peer = !self.unheard(cx.raft).is_empty();
+        if !is_hasty && (misses_peer || !knows_members) {
+            // The members may have seemed complete before a peer with a longer log was heard.
+            let outdated = self
+                .memory
+                .outlook
+                .take_if(|shown| shown.kept < best.end.index);
+            self.is_save_due |= outdated.is_some();
+        }
+        if !is_hasty && misses_peer {
             return;
         }
         let outlook = Outlook {
             kept: best.end.index,
             known: known_upto(&all, best.end).max(self.memory.committed_anywhere()),
         };
-        self.is_save_due |= self.memory.outlook.replace(outlook) != Some(outlook);
+        if knows_members || !rule!(OutlooksNeedMembers) {
+            self.is_save_due |= self.memory.outlook.replace(outlook) != Some(outlook);
+        }
         if !self.memory.accepts_loss() && !is_hasty {
             return;
         }
@@ -51,39 +64,12 @@ impl Protocol {
         }
     }
 
-    /// The members whose holdings must be known before a loss is accepted, and are not. This log may
-    /// have lost the entries that added some, so a remembered peer counts too, unless this log shows
-    /// that it has left. And a removal in this log may be part of a dead tail.
-    pub(super) fn unheard(&self, raft: &Raft) -> Vec<NodeId> {
-        let Some(best) = Salvage::of(&self.gather.holdings).filter(|_| raft.doubt().is_some())
-        else {
-            return Vec::new();
-        };
-        let mut awaited = self.members(raft);
-        if let Some(former) = raft.membership_if_undone()
-            && rule!(UncommittedRemovalsAreAwaited)
-        {
-            defensive!("loss-with-uncommitted-change");
-            awaited.extend(former.voters.iter().chain(&former.learners));
-        }
-        for (id, peer) in &self.memory.peers {
-            let had = peer.promised.index.max(peer.promised.committed);
-            // A shorter log is the better one if it ends in a later term.
-            let may_have_more = had > best.end.index || peer.promised.term > best.end.term;
-            defensive!("remembered-peer-may-have-more", may_have_more);
-            awaited.extend((may_have_more || raft.has_configured_members()).then_some(*id));
-        }
-        awaited.retain(|id| *id != self.memory.id && !self.gather.holdings.contains_key(id));
-        awaited.into_iter().collect()
-    }
-
     /// Enters a term after those of all members, in which no forgotten vote can have been given.
     /// Returns whether that is durable.
     fn outrank(&mut self, all: &BTreeMap<NodeId, Holdings>, raft: &mut Raft) -> bool {
         let outranked = &mut self.gather.outranked;
         if all.keys().all(|id| outranked.contains(id)) {
-            // A joiner without a log does not know whom it has yet to hear.
-            let knows_members = !raft.membership().voters.is_empty();
+            let knows_members = knows_voters(raft);
             defensive!("loss-at-joiner-without-log", !knows_members);
             return knows_members && raft.promised().is_some();
         }

@@ -7,9 +7,11 @@
 //! | `forks` | whether a peer has another history, and whether this member must stop |
 //! | `clearance` | when a doubt ends under a leader |
 //! | `gather` | what to fetch while there is no leader |
+//! | `awaited` | whom a member must hear before it shows or accepts a loss |
 //! | `loss` | what the cluster would lose, and when a doubt ends that an operator has given up |
 //! | `invariants` | nothing: it asserts what holds after each step |
 
+mod awaited;
 mod clearance;
 mod forks;
 mod gather;
