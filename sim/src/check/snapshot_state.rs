@@ -185,13 +185,8 @@ impl State {
 
 /// A session is its client, sequence number, last use and answer. A put's answer is its index.
 fn decode(data: &[u8]) -> Option<(BTreeMap<u64, [u64; 2]>, Kv)> {
-    let (table, rest) = data
-        .get(16..)?
-        .split_at_checked(number(data, 0)? as usize)?;
+    let (table, values) = kv::of_node_snapshot(data)?;
     let session = |it| Some((number(it, 0)?, [number(it, 8)?, number(it, 32)?]));
-    let mut values = Kv::new();
-    values.restore(rest);
-    values.restored().ok()?;
     Some((
         table.chunks(40).map(session).collect::<Option<_>>()?,
         values,

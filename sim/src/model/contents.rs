@@ -1,10 +1,12 @@
 //! Reads everything that a store holds through its public interface, so that the checkers can
 //! compare it with what the store promised.
 
+use afterimage_engine::node::StateMachine;
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::Store;
 use afterimage_engine::{Entry, Error, Index};
 
+use crate::model::kv;
 use crate::model::trace::{Complaint, Contents};
 
 const READ_BYTES: usize = 1 << 20;
@@ -126,16 +128,15 @@ fn read_snapshot(store: &Store, contents: &mut Contents) -> Result<(), Error> {
     let Some(reader) = store.open_snapshot()? else {
         return Ok(());
     };
-    let mut crc = crc32fast::Hasher::new();
-    let mut offset = 0;
+    let mut data = Vec::new();
     loop {
-        let piece = reader.read(offset)?;
+        let piece = reader.read(data.len() as u64)?;
         if piece.is_empty() {
             break;
         }
-        crc.update(&piece);
-        offset += piece.len() as u64;
+        data.extend(piece);
     }
+    let offset = data.len() as u64;
     let meta = reader.meta();
     let len = reader.data_len();
     if offset != len {
@@ -146,6 +147,16 @@ fn read_snapshot(store: &Store, contents: &mut Contents) -> Result<(), Error> {
         let why = "the store reports one snapshot and opens another".to_owned();
         contents.unreadable.get_or_insert(why.into());
     }
-    contents.snapshot = Some((meta.last_index, meta.last_term, crc.finalize()));
+    let crc = crc32fast::hash(&without_stamp(&data).unwrap_or(data));
+    contents.snapshot = Some((meta.last_index, meta.last_term, crc));
     Ok(())
+}
+
+/// The snapshot of a simulated node as it is without a stamp, so that equal states have equal
+/// checksums. `None` for any other data, which is compared as it is.
+fn without_stamp(data: &[u8]) -> Option<Vec<u8>> {
+    let (sessions, state) = kv::of_node_snapshot(data)?;
+    let mut bytes = data[..kv::NODE_HEAD + sessions.len()].to_vec();
+    state.snapshot().read(&mut bytes, usize::MAX);
+    Some(bytes)
 }

@@ -4,13 +4,16 @@
 //! ```text
 //! put       key u32, value u64, padding        answer: version u64
 //! get       key u32                            answer: version u64, value u64 (0, 0: never written)
-//! snapshot  count u64, the slots by key, XXH3-64 of the content u64
+//! snapshot  count u32, stamp u32, the slots, XXH3-64 of the content xor the stamp u64
 //! slot      key u32, version u64, value u64, padding length u32, padding
 //! ```
 //! All little-endian. A version is the index of the entry that wrote it. The answers of a user's
 //! own state machine have `u64::MAX` in its place.
+//!
+//! `StateMachine` allows equal states to give different snapshots, and the *stamp* stands for what
+//! makes them so: a time in a header, or the order of a hash map. The slots are rotated by it.
 
-use std::collections::{BTreeMap, btree_map};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use afterimage_engine::Index;
@@ -20,6 +23,8 @@ use xxhash_rust::xxh3::Xxh3;
 
 const PUT_HEADER: usize = 12;
 const SLOT_HEADER: usize = 24;
+/// A node's snapshot begins with the length of its sessions, and with their number.
+pub(crate) const NODE_HEAD: usize = 16;
 /// Stands for the version of any value in an answer of a state machine that has no versions.
 pub(crate) const UNVERSIONED: u64 = u64::MAX;
 
@@ -128,6 +133,16 @@ pub fn decode(kind: RequestKind, body: &[u8]) -> Option<Operation> {
     })
 }
 
+/// The encoded sessions and the state in a node's snapshot. `None` if it has no valid state.
+pub(crate) fn of_node_snapshot(data: &[u8]) -> Option<(&[u8], Kv)> {
+    let sessions_len = usize::try_from(u64::from_le_bytes(*data.first_chunk()?)).ok()?;
+    let (sessions, rest) = data.get(NODE_HEAD..)?.split_at_checked(sessions_len)?;
+    let mut state = Kv::new();
+    state.restore(rest);
+    state.restored().ok()?;
+    Some((sessions, state))
+}
+
 /// Reads the numbers of a body, from the front.
 struct Fields<'a> {
     rest: &'a [u8],
@@ -188,7 +203,8 @@ struct Restoring {
     /// The bytes after the last complete slot.
     unread: Vec<u8>,
     /// The number of slots that are still to come, once the count is known.
-    left: Option<u64>,
+    left: Option<u32>,
+    stamp: u32,
     /// The first error, because [`StateMachine::restore`] can't return one.
     error: Option<String>,
 }
@@ -212,23 +228,38 @@ impl Kv {
         hash.digest()
     }
 
+    /// A snapshot whose first and last bytes fit those of no snapshot with another stamp.
+    pub(crate) fn stamped_snapshot(&self, stamp: u32) -> Box<dyn SnapshotSource> {
+        let count = u32::try_from(self.slots.len()).expect("a plan has few keys");
+        let mut slots = Vec::from_iter(self.slots.iter().map(|(key, slot)| (*key, slot.clone())));
+        slots.rotate_left((stamp % count.max(1)) as usize);
+        Box::new(Frozen {
+            head: Some([count, stamp]),
+            slots: slots.into_iter(),
+            digest: Some(self.digest() ^ u64::from(stamp)),
+        })
+    }
+
     /// Restores the slots that this piece of a snapshot completes.
     fn restore_piece(&mut self, piece: &[u8]) -> Result<(), String> {
-        let Restoring { unread, left, .. } = &mut self.restoring;
+        let Restoring {
+            unread,
+            left,
+            stamp,
+            ..
+        } = &mut self.restoring;
         unread.extend_from_slice(piece);
         let mut fields = Fields { rest: unread };
         if left.is_none() && fields.rest.len() >= size_of::<u64>() {
-            *left = Some(fields.u64());
+            *left = Some(fields.u32());
+            *stamp = fields.u32();
         }
         while let Some(left @ 1..) = left
             && let Some((key, slot)) = fields.slot()
         {
-            if let Some((&last, _)) = self.slots.last_key_value()
-                && last >= key
-            {
-                return Err(format!("key {key} comes after key {last}"));
+            if self.slots.insert(key, slot).is_some() {
+                return Err(format!("key {key} comes twice"));
             }
-            self.slots.insert(key, slot);
             *left -= 1;
         }
         unread.drain(..unread.len() - fields.rest.len());
@@ -271,11 +302,7 @@ impl StateMachine for Kv {
     }
 
     fn snapshot(&self) -> Box<dyn SnapshotSource> {
-        Box::new(Frozen {
-            count: Some(self.slots.len() as u64),
-            slots: self.slots.clone().into_iter(),
-            digest: Some(self.digest()),
-        })
+        self.stamped_snapshot(0)
     }
 
     fn reset(&mut self) {
@@ -293,8 +320,9 @@ impl StateMachine for Kv {
         if let Some(error) = restoring.error {
             return Err(error);
         }
+        let expected = (self.digest() ^ u64::from(restoring.stamp)).to_le_bytes();
         match (restoring.left, restoring.unread.split_first_chunk()) {
-            (Some(0), Some((digest, []))) if *digest == self.digest().to_le_bytes() => Ok(()),
+            (Some(0), Some((digest, []))) if *digest == expected => Ok(()),
             (Some(0), Some((_, []))) => Err("the key-value state is not what was saved".into()),
             (Some(0), Some(_)) => Err("there is more after the end".into()),
             _ => Err("the key-value state is cut off".into()),
@@ -305,16 +333,17 @@ impl StateMachine for Kv {
 /// A copy of the state that is being written to a snapshot, while commands go on changing the
 /// original. Each field is consumed as it is written.
 struct Frozen {
-    count: Option<u64>,
-    slots: btree_map::IntoIter<u32, Slot>,
+    /// The count and the stamp.
+    head: Option<[u32; 2]>,
+    slots: std::vec::IntoIter<(u32, Slot)>,
     digest: Option<u64>,
 }
 
 impl SnapshotSource for Frozen {
     fn read(&mut self, out: &mut Vec<u8>, max: usize) -> bool {
         let begin = out.len();
-        if let Some(count) = self.count.take() {
-            out.extend_from_slice(&count.to_le_bytes());
+        if let Some(head) = self.head.take() {
+            out.extend_from_slice(head.map(u32::to_le_bytes).as_flattened());
         }
         while out.len() - begin < max {
             if let Some((key, slot)) = self.slots.next() {
@@ -415,6 +444,24 @@ mod tests {
             assert!(restore(&bad, 5).is_err(), "flipped at {at}");
         }
         assert!(restore(&[&good[..], &[0]].concat(), 5).is_err());
+    }
+
+    #[test]
+    fn two_snapshots_of_one_state_are_valid_and_no_splice_of_them_is() {
+        let mut kv = Kv::new();
+        for key in 1..=3 {
+            put(&mut kv, key.into(), key, 10, 9);
+            let [first, second] = [7, 8].map(|stamp| {
+                let mut bytes = Vec::new();
+                kv.stamped_snapshot(stamp).read(&mut bytes, usize::MAX);
+                assert_eq!(restore(&bytes, 5).unwrap().slots, kv.slots);
+                bytes
+            });
+            for at in 8..=first.len() - 8 {
+                let spliced = [&first[..at], &second[at..]].concat();
+                assert!(restore(&spliced, 5).is_err(), "{key} keys, at {at}");
+            }
+        }
     }
 
     #[test]

@@ -44,7 +44,7 @@ impl EngineFactory {
 
     async fn open_node(self, start: Start) -> Result<Engine, Error> {
         let setup = self.setup;
-        let machine = TimedKv::new(&setup, self.machine_time);
+        let machine = TimedKv::new(&setup, self.machine_time, start.id, start.host.env.clone());
         let may_found = !self.not_founding.borrow().contains(&start.id);
         let server_calls = (setup.server_calls && !setup.plain)
             .then(|| ServerCalls::new(&start, self.has_stepped_down.clone()));

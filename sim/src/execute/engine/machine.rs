@@ -1,16 +1,18 @@
-//! The key-value state machine, with calls that take simulated time.
+//! The key-value state machine, with calls that take simulated time, and with snapshots that differ
+//! between members and between saves.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use afterimage_engine::Index;
 use afterimage_engine::node::StateMachine;
 use afterimage_engine::store::SnapshotSource;
+use afterimage_engine::{Env, Index, NodeId};
 
 use crate::model::blame::AfterFault;
 use crate::model::kv::Kv;
 use crate::model::plan::NodeSetup;
+use crate::rng::hash;
 
 /// Freezing the state takes as long as this many commands: several election timeouts.
 pub(super) const SNAPSHOT_COMMANDS: u64 = 30;
@@ -41,6 +43,9 @@ pub(super) struct TimedKv {
     time: MachineTime,
     /// Counts the snapshots, if some of them are to fail.
     snapshots: Option<Arc<AtomicU64>>,
+    id: NodeId,
+    /// Only its clock is read: a random number would shift the node's own draws.
+    env: Arc<dyn Env>,
 }
 
 /// A frozen state that can't be read.
@@ -59,8 +64,10 @@ impl SnapshotSource for FailingSource {
 }
 
 impl TimedKv {
-    pub fn new(setup: &NodeSetup, time: MachineTime) -> Self {
+    pub fn new(setup: &NodeSetup, time: MachineTime, id: NodeId, env: Arc<dyn Env>) -> Self {
         TimedKv {
+            id,
+            env,
             kv: Arc::new(Mutex::new(Kv::new())),
             commands: Arc::default(),
             is_half_restored: Arc::default(),
@@ -103,7 +110,10 @@ impl StateMachine for TimedKv {
             Some(count) if count.fetch_add(1, Relaxed) == FAILING_SNAPSHOT => {
                 Box::new(FailingSource)
             }
-            _ => self.kv().snapshot(),
+            _ => {
+                let stamp = hash(&[self.id.0, self.env.now_ms().cast_unsigned()]);
+                self.kv().stamped_snapshot(stamp as u32)
+            }
         }
     }
     fn reset(&mut self) {
