@@ -37,7 +37,8 @@ pub struct Damage {
 pub enum DamageKind {
     /// A bit flips.
     Rot,
-    /// Every read of the sector fails until it is overwritten.
+    /// Every read of the sector fails until it is overwritten. A read that begins before the sector
+    /// returns the bytes up to it, without an error.
     Unreadable,
 }
 

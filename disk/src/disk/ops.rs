@@ -27,8 +27,12 @@ impl State {
     ) -> io::Result<usize> {
         let len = self.short_len(attempt, buf.len());
         let file = self.file(inode);
-        file.check_read(offset, len)
-            .map_err(|bad| attempt.unreadable(bad))?;
+        let len = match file.check_read(offset, len) {
+            Ok(()) => len,
+            // Linux reports an error only if it has copied nothing (`filemap_read`).
+            Err(bad) if bad > offset => (bad - offset) as usize,
+            Err(bad) => return Err(attempt.unreadable(bad)),
+        };
         let read = file.read(&mut buf[..len], offset);
         self.verify_bytes()?;
         attempt.len = read as u64;

@@ -105,7 +105,10 @@ fn an_unreadable_sector_fails_until_it_is_overwritten() {
         assert_eq!(error.to_string(), "the sector at offset 512 is unreadable");
     };
     assert_eq!(read(&rig, 0).unwrap(), 100);
-    fails(read(&rig, 412 + 1)); // only its last byte is in the bad sector
+    // A read stops short of the bad sector, and the next one fails.
+    assert_eq!(read(&rig, 412 + 1).unwrap(), 99);
+    assert_eq!(read(&rig, 511).unwrap(), 1);
+    fails(read(&rig, 512));
     fails(read(&rig, 900));
     assert_eq!(read(&rig, 1024).unwrap(), 0);
     // To change a part of the sector, the rest must be read first.
