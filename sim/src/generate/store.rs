@@ -132,6 +132,9 @@ fn draw_steps(plan: &Plan, unsynced: bool) -> Vec<StoreOp> {
     if plan.node.host.abandons {
         faults.push(Fault::Abandon);
     }
+    if SimRng::new(seed, "plan/store/stall").chance(ratio(1, 4)) {
+        faults.push(Fault::StalledWrite);
+    }
     let mut entry_bytes_max = *rng.pick(&[40, 200, 600, 1500, 5000]);
     // Readers, pools and caches need a process that lives for a while.
     let fault_every = *rng.pick(&[3, 5, 9, 30]);

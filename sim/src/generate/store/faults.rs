@@ -4,6 +4,8 @@
 //! An `Aim` is a pattern of file operations that a fault can hit. After interrupted work,
 //! `apply_uncertain` keeps later steps valid whether or not the work took effect.
 
+use afterimage_engine::Index;
+
 use super::work::{Effect, StoreGenerator};
 use crate::disk::{CrashPoint, DamageKind, FailTrigger, FaultKind, OpKind, Pattern};
 use crate::generate::aims::{
@@ -32,6 +34,8 @@ pub(super) enum Fault {
     Transient,
     /// The host gives up a save or an install.
     Abandon,
+    /// An append finds the disk full halfway, and is truncated while it waits.
+    StalledWrite,
 }
 
 pub(super) const FAULTS: [Fault; 6] = [
@@ -60,6 +64,7 @@ impl StoreGenerator {
             Fault::Full => self.full(),
             Fault::Transient => self.transient(),
             Fault::Abandon => self.abandon(),
+            Fault::StalledWrite => self.stalled_write(),
         }
     }
 
@@ -327,6 +332,37 @@ impl StoreGenerator {
         }
         self.push(StoreOp::Space);
         if crash {
+            self.reopen();
+        }
+    }
+
+    /// The first records of the append are in the segment, although the store counts none as written.
+    fn stalled_write(&mut self) {
+        let from = self.last + 1;
+        if self.rng.chance(ratio(1, 3)) {
+            let bytes = *self.rng.pick(&[512, 1024, 4096]);
+            self.push(StoreOp::Full { bytes });
+        } else {
+            // A copy-on-write filesystem can run out of space inside an allocated range too.
+            let write = aim(OpKind::Write, "log-*", 1);
+            self.push(StoreOp::Fail(write.failure(1, FaultKind::Short)));
+            let nth = self.rng.between(2, 3);
+            self.push(StoreOp::Fail(write.failure(nth, FaultKind::Enospc)));
+        }
+        let append = self.long_append();
+        self.push(append);
+        let kept = *self.rng.pick(&[0, 0, 0, 1]);
+        self.push(StoreOp::Truncate {
+            from: Index(from + kept),
+        });
+        self.push(StoreOp::Heal);
+        self.push(StoreOp::Space);
+        self.push(StoreOp::Sync);
+        self.new_term();
+        // A further append would begin a new segment, which hides the records anyway.
+        if self.rng.chance(ratio(1, 2)) {
+            self.cut_and_reopen();
+        } else {
             self.reopen();
         }
     }

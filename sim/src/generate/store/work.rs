@@ -18,6 +18,7 @@ use crate::rng::{SimRng, hash};
 
 /// A reader begins at most this many entries before the last applied one.
 const READ_BACK_MAX: u64 = 12;
+const BATCH_ENTRIES_MAX: u64 = 6;
 
 pub(super) struct StoreGenerator {
     seed: u64,
@@ -334,7 +335,16 @@ impl StoreGenerator {
     }
 
     fn append_from(&mut self, from: u64, term: u64) -> (StoreOp, Effect) {
-        let count = *self.rng.pick(&[1, 1, 2, 3, 6]);
+        let count = *self.rng.pick(&[1, 1, 2, 3, BATCH_ENTRIES_MAX]);
+        self.batch(from, term, count)
+    }
+
+    /// Later steps do not rely on its entries.
+    pub(super) fn long_append(&mut self) -> StoreOp {
+        self.batch(self.last + 1, self.term, BATCH_ENTRIES_MAX).0
+    }
+
+    fn batch(&mut self, from: u64, term: u64, count: u64) -> (StoreOp, Effect) {
         // An entry that is written again in its term is the same one in half of the cases.
         let variant = self.rewrite_rng.as_mut().map_or(0, |rng| rng.below(2));
         let entries = (from..from + count)
