@@ -84,9 +84,11 @@ pub(super) fn draw(seed: u64, unbounded: bool) -> Plan {
     if has_sole_founder {
         ordeal.grow();
     }
-    // It is rare, because most of its runs are outside the fault model.
+    // The first two are rare, because most of their runs are outside the fault model.
     if stream("fork").chance(ratio(1, 64)) {
         ordeal.late_witness();
+    } else if seed % 32 == 10 && nodes % 2 == 1 {
+        ordeal.leads_a_term_again();
     } else if founders == 5 && stream("deposed").chance(ratio(1, 4)) {
         ordeal.deposed_leader_lives_on();
     } else if has_sole_founder && ordeal.rng().chance(ratio(1, 2)) {
@@ -306,6 +308,30 @@ impl Ordeal {
                 self.harm(at_ms + down_ms - 1, target);
             }
         }
+    }
+
+    /// A member wins a term while a minority is down. It goes back to just before that election, and wins
+    /// the term again with that minority. Both terms begin at the same entry, so only the nonces differ.
+    fn leads_a_term_again(&mut self) {
+        // An entry that is on its way when the leader dies would decide the elections.
+        self.workload.think_ms_max = 200;
+        let (leader, mut others) = self.leader_and_others(1500);
+        let again = others.remove(0);
+        let mut witnesses = others.split_off(others.len() / 2);
+        witnesses.sort_unstable();
+        others.push(leader);
+        let (at_ms, phase_ms) = (2500, 6 * self.timeout_ms);
+        let rivals = [&others[..], &witnesses].concat();
+        let all = [&rivals[..], &[again]].concat();
+        self.lose_messages(at_ms, (&rivals, &all), MessageKind::PRE_VOTE, 2 * phase_ms);
+        for target in others.into_iter().map(Target::Node) {
+            let down_ms = phase_ms;
+            self.generator.push(at_ms, Action::Kill { target, down_ms });
+        }
+        let by_ms = phase_ms - self.timeout_ms / 2;
+        let (at_ms, away_ms) = (at_ms + phase_ms, 300 + phase_ms);
+        (self.generator).cut_off(at_ms, Side::Nodes(witnesses), false, away_ms);
+        self.lose(at_ms, Target::Node(again), Loss::RollBack { by_ms });
     }
 
     /// A leader gives its tail to one follower, and is paused while the others go on. It wakes to meet
