@@ -470,9 +470,16 @@ fn timeout_ms(cluster: &Cluster) -> u64 {
 
 /// Adds the steps that come before `end_ms`, when the faults end.
 fn end_with(plan: &mut Plan, mut planned: Vec<(u64, Action)>, end_ms: u64) {
-    planned.retain(|(at_ms, _)| *at_ms < end_ms);
-    planned.push((end_ms, Action::Heal));
     let first_id = plan.steps.iter().map(|step| step.id).max().unwrap_or(0) + 1;
+    let is_kept = Vec::from_iter(planned.iter().map(|(at_ms, _)| *at_ms < end_ms));
+    planned.retain(|(at_ms, _)| *at_ms < end_ms);
+    for (_, action) in &mut planned {
+        if let Action::Mend { step } = action {
+            let earlier = is_kept[..*step as usize].iter().filter(|kept| **kept);
+            *step = first_id + earlier.count() as u32;
+        }
+    }
+    planned.push((end_ms, Action::Heal));
     let steps = (first_id..).zip(planned);
     plan.steps
         .extend(steps.map(|(id, (at_ms, action))| Step { id, at_ms, action }));

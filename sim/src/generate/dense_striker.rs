@@ -10,6 +10,13 @@ use crate::model::plan::{Ask, Handling, MessageKind};
 use crate::model::{Action, Side, Target};
 use crate::rng::SimRng;
 
+/// Longer than the steps and the waits of an opening take.
+const LASTING_TIMEOUTS: u64 = 40;
+
+/// A fault that ends on an event.
+#[derive(Clone, Copy)]
+pub(super) struct Begun(u32);
+
 pub(super) struct DenseStriker {
     pub generator: FaultGenerator,
     /// The shortest election timeout.
@@ -56,6 +63,18 @@ impl DenseStriker {
             Target::Leader => Side::Leader,
             Target::Follower(_) => self.member(),
         }
+    }
+
+    /// Begins a fault that lasts until [`DenseStriker::mend`], or to the end of the faults.
+    pub fn begin(&mut self, at_ms: u64, action: impl FnOnce(u64) -> Action) -> Begun {
+        self.generator
+            .push(at_ms, action(LASTING_TIMEOUTS * self.timeout_ms));
+        Begun(self.generator.planned.len() as u32 - 1)
+    }
+
+    /// The step names its fault by the place in `planned`, until the steps get their ids.
+    pub fn mend(&mut self, at_ms: u64, Begun(step): Begun) {
+        self.generator.push(at_ms, Action::Mend { step });
     }
 
     pub fn ask(&mut self, ask: Ask, target: Target) {

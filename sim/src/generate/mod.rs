@@ -19,6 +19,7 @@ mod disks;
 pub(crate) mod fault_class;
 mod faults;
 mod generator;
+mod held;
 mod kind;
 mod lasting;
 mod members;

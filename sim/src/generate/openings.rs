@@ -6,7 +6,8 @@ use afterimage_engine::NodeId;
 use super::aims::aim;
 use super::capacity::Needs;
 use super::dense_striker::DenseStriker;
-use super::strikes::{self, Striker};
+use super::held::held_across_terms;
+use super::strikes::{self, DenseStrike, Striker};
 use super::{ratio, small_disks};
 use crate::disk::{FaultKind, OpKind};
 use crate::model::plan::{Loss, MessageKind, Milestone, NodeSetup};
@@ -17,7 +18,7 @@ use crate::model::{Action, Plan, Side, Target};
 pub(super) type Opening = fn(&mut DenseStriker, &mut Plan, u64) -> u64;
 
 /// One that is listed several times is drawn more often.
-pub(super) const OPENINGS: [Opening; 18] = [
+pub(super) const OPENINGS: [Opening; 22] = [
     behind_a_snapshot,
     behind_a_snapshot,
     behind_a_snapshot,
@@ -36,6 +37,10 @@ pub(super) const OPENINGS: [Opening; 18] = [
     one_segment_fills_the_disk,
     one_after_another,
     one_after_another,
+    held_across_terms,
+    held_across_terms,
+    second_sender,
+    last_copies_on_full_disks,
 ];
 
 /// Those that can follow any situation.
@@ -70,6 +75,29 @@ fn behind_a_snapshot(it: &mut DenseStriker, plan: &mut Plan, mut at_ms: u64) -> 
     if it.rng().chance(ratio(1, 2)) {
         it.strike(strikes::transfer, at_ms, Target::Leader);
     }
+    at_ms
+}
+
+/// The leader changes in the middle of a transfer, while the log stands still. So the next leader's
+/// snapshot often ends at the same entry, and has other bytes.
+fn second_sender(it: &mut DenseStriker, plan: &mut Plan, mut at_ms: u64) -> u64 {
+    purge_often(it, plan);
+    (plan.cluster.snapshot_every, plan.cluster.chunk_bytes) = (it.rng().between(6, 20), 64);
+    let (behind, for_ms) = (it.member(), it.timeouts(2, 4));
+    it.generator.cut_off(at_ms, behind, false, for_ms);
+    at_ms += for_ms;
+    it.wait(
+        at_ms,
+        IT,
+        Milestone::Sends(MessageKind::new("snapshot-wanted")),
+    );
+    let (all, for_ms) = (it.everybody(), it.timeouts(2, 4));
+    it.lose_all(at_ms, all, MessageKind::APPEND, for_ms);
+    it.lose_all(at_ms, Side::Leader, SNAPSHOT, for_ms);
+    let strike: DenseStrike = *it.rng().pick(&[strikes::transfer, strikes::kill]);
+    it.strike(strike, at_ms, Target::Leader);
+    it.wait(at_ms, IT, Milestone::Leads);
+    it.wait(at_ms, IT, Milestone::Installs);
     at_ms
 }
 
@@ -298,6 +326,29 @@ fn scattered_damage(it: &mut DenseStriker, plan: &mut Plan, mut at_ms: u64) -> u
     scatter(it, at_ms)
 }
 
+/// The files that were set aside have the last copies, and take the space that their members lack.
+fn last_copies_on_full_disks(it: &mut DenseStriker, plan: &mut Plan, mut at_ms: u64) -> u64 {
+    plan.cluster.snapshot_every = 1000;
+    plan.workload.value_bytes_max = 16;
+    at_ms += it.timeouts(1, 2);
+    let (all, for_ms) = (it.everybody(), it.timeouts(4, 6));
+    it.lose_all(at_ms, all, MessageKind::new("fetched"), for_ms);
+    // A member that writes nothing measures its space only in the open.
+    for target in small_disks::members(plan) {
+        // Enough for the open, and too little for a spare segment.
+        let bytes = *it.rng().pick(&[512, 1024, 1024]);
+        it.generator.push(
+            at_ms,
+            Action::Full {
+                target,
+                bytes,
+                for_ms,
+            },
+        );
+    }
+    scatter(it, at_ms) + it.timeouts(2, 4)
+}
+
 fn scatter(it: &mut DenseStriker, at_ms: u64) -> u64 {
     let mut places = [0, 1, 2, 3, 4, 5];
     it.rng().shuffle(&mut places);
@@ -432,7 +483,7 @@ mod tests {
     #[test]
     fn each_opening_leads_to_its_situation_more_often_than_chance() {
         let by_chance = traces(|_, _, at_ms| at_ms);
-        let signs: [(Opening, &str); 12] = [
+        let signs: [(Opening, &str); 15] = [
             (one_segment_fills_the_disk, "stalled no space"),
             (leaders_on_full_disks, "set_len reserve.tmp"),
             (two_histories, "has another history"),
@@ -445,6 +496,9 @@ mod tests {
             (short_of_space, "enospc"),
             (scattered_damage, "took the entries"),
             (hole_in_the_log, "is damaged, and is kept"),
+            (held_across_terms, "role leader term=4"),
+            (second_sender, "snapshot-wanted"),
+            (last_copies_on_full_disks, "fetched (loss)"),
         ];
         let counts = signs.map(|(opening, sign)| {
             let count = |traces: &[String]| traces.iter().filter(|it| it.contains(sign)).count();

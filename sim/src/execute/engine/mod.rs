@@ -106,6 +106,11 @@ impl Engine {
         members.voters.contains(&id) || members.learners.contains(&id)
     }
 
+    /// Whether the next step of [`READ_TASK`] gives the node what was read.
+    pub(crate) fn has_finished_read(&self) -> bool {
+        self.read_loan.as_ref().is_some_and(|(_, has_run)| *has_run)
+    }
+
     pub(crate) fn is_closing(&self) -> bool {
         self.closing.is_some()
     }

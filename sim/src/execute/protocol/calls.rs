@@ -8,11 +8,12 @@ use afterimage_engine::{Event, NodeId, Term};
 
 use super::ProtocolRun;
 use super::process::{CallResult, Command};
+use super::repair::engine;
 use crate::check::available::Condition;
 use crate::check::on_disk::stored;
 use crate::check::{DiskDamage, Fact};
 use crate::disk::{DamageKind, OpKind, OpOutcome, OpRecord};
-use crate::execute::engine::{MACHINE_TASK, READ_TASK};
+use crate::execute::engine::{Engine, MACHINE_TASK, READ_TASK};
 use crate::execute::watchdog::watched;
 use crate::execute::world::{self, Members};
 use crate::model::blame::AfterFault;
@@ -50,6 +51,12 @@ impl ProtocolRun {
                 self.handle(node, Input::Tick);
             }
             ProcessEvent::BootStep => self.boot_step(node),
+            ProcessEvent::TaskStep(READ_TASK)
+                if engine(self.world.machine(node)).is_some_and(Engine::has_finished_read)
+                    && let Some(held_us) = self.world.hold_read(node) =>
+            {
+                self.queue_for(node, held_us, ProcessEvent::TaskStep(READ_TASK));
+            }
             ProcessEvent::TaskStep(task) => {
                 self.world.machine(node).member.task_queued[task] = false;
                 let outcome = self.call(node, Command::Step(task));

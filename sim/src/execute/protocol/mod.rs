@@ -45,6 +45,7 @@ use crate::check::all::Checkers;
 use crate::check::available::DEADLINE_TIMEOUTS;
 use crate::check::repair::RepairCheck;
 use crate::disk::OpRecord;
+use crate::execute::engine::READ_TASK;
 use crate::execute::recorder::Recorder;
 use crate::execute::states::Watch;
 use crate::execute::world::{self, Filter, Link, Members, SimEvent, Stop, Traits, Woken, World};
@@ -324,9 +325,14 @@ impl Members for ProtocolRun {
         self.judge_send(link, held_us);
     }
 
-    fn release_connections(&mut self, hold: &Filter, sooner: &dyn Fn(u64) -> u64) {
+    fn release_held(&mut self, hold: &Filter, sooner: &dyn Fn(u64) -> u64) {
         self.world.queue.reschedule(|due_us, event| match event {
             SimEvent::Own(ProtocolEvent::Receive(link)) if hold.links.contains(link) => {
+                sooner(due_us)
+            }
+            SimEvent::Own(ProtocolEvent::Process(node, _, ProcessEvent::TaskStep(READ_TASK)))
+                if due_us == hold.until_us && hold.holds_reads_of(*node) =>
+            {
                 sooner(due_us)
             }
             _ => due_us,

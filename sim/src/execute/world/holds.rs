@@ -1,6 +1,8 @@
 //! Carries out the plan's `hold` steps. A held message is queued for the end of its step, plus its
 //! usual latency, and is moved if the step ends sooner.
 
+use afterimage_engine::NodeId;
+
 use super::net::{Fate, Filter, Link};
 use super::{Members, World};
 use crate::model::plan::{Handling, NET_HOLD};
@@ -43,7 +45,7 @@ pub(super) fn release<M: Members>(members: &mut M, is_over: impl Fn(u32) -> bool
             Some((link, kind)) if hold.catches(link, kind) => sooner(due_us),
             _ => due_us,
         });
-        members.release_connections(&hold, &sooner);
+        members.release_held(&hold, &sooner);
     }
 }
 
@@ -64,6 +66,21 @@ impl<M: Members> World<M> {
             _ => (fate.delay_us, fate.duplicate_us) = (held_us, None),
         }
         self.count_held(step_id);
+    }
+
+    /// For how much longer the result of a member's read is held, if it is.
+    pub fn hold_read(&mut self, node: NodeId) -> Option<u64> {
+        let holds = self
+            .net
+            .holds()
+            .filter(|(_, hold)| hold.holds_reads_of(node));
+        let (step_id, hold) = holds.max_by_key(|(_, hold)| hold.until_us)?;
+        let held_us = hold
+            .until_us
+            .checked_sub(self.now_us)
+            .filter(|us| *us > 0)?;
+        self.count_held(step_id);
+        Some(held_us)
     }
 
     fn count_held(&mut self, step_id: u32) {

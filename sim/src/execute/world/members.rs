@@ -55,8 +55,8 @@ pub trait Members: Sized {
     fn note_fates(&mut self, _node: NodeId, _fates: &[FateRow]) {}
     /// A step has delayed a message that was already on its way.
     fn note_held(&mut self, _link: Link, _held_us: u64) {}
-    /// A step that held these links has ended early, so their connections deliver at the `sooner` time.
-    fn release_connections(&mut self, _hold: &Filter, _sooner: &dyn Fn(u64) -> u64) {}
+    /// A `hold` step has ended early, so the connections and the reads that it held go on at the `sooner` time.
+    fn release_held(&mut self, _hold: &Filter, _sooner: &dyn Fn(u64) -> u64) {}
 
     /// Adds an event to the trace, and shows it to the checkers and to a step that waits.
     fn record(&mut self, node: Option<NodeId>, event: TraceEvent) {

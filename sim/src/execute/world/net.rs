@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use afterimage_engine::NodeId;
 
-use crate::model::plan::{MessageKind, Naming, Net};
+use crate::model::plan::{Handling, MessageKind, Naming, Net};
 use crate::rng::{Ratio, hash};
 
 #[derive(Debug, Default)]
@@ -53,6 +53,11 @@ pub struct Filter {
 impl Filter {
     pub fn catches(&self, link: Link, kind: &str) -> bool {
         self.kind.covers(self.naming, kind) && self.links.contains(&link)
+    }
+
+    pub fn holds_reads_of(&self, node: NodeId) -> bool {
+        self.kind == MessageKind::READ.handled(Handling::Hold)
+            && self.links.iter().any(|(from, _)| *from == node)
     }
 }
 

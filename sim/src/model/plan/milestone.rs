@@ -107,6 +107,8 @@ pub enum Naming {
 impl MessageKind {
     pub(crate) const APPEND: MessageKind = MessageKind::new("append");
     pub(crate) const PRE_VOTE: MessageKind = MessageKind::new("pre-vote");
+    /// No message: a `hold` of this kind keeps the engine's lent reads from returning to their node.
+    pub(crate) const READ: MessageKind = MessageKind::new("read");
     pub(crate) const ANY: MessageKind = MessageKind::new("*");
 
     pub(crate) const fn new(name: &'static str) -> Self {
