@@ -426,13 +426,40 @@ fn a_save_that_fails_is_repeated() {
     check_course(&story("failed-save"), &expected);
 }
 
+#[test]
+fn a_transfer_begins_again_with_the_next_leaders_snapshot() {
+    let expected = [
+        Then("n3 send n1 snapshot-wanted"),
+        Not("n3 installed"),
+        Then("n2 role leader term=2"),
+        Then("n3 installed"),
+        Then("converged after"),
+    ];
+    check_course(&story("second-sender"), &expected);
+}
+
+#[test]
+fn a_held_read_returns_when_its_step_is_mended() {
+    let expected = [
+        Then("n2 role leader term=2"),
+        Then("n1 truncated"),
+        Then("n1 role leader term=3"),
+        Then("n1 receive n3 append-rejected"),
+        Not("n3 durable"),
+        Then("step s21"),
+        Then("n3 durable"),
+        Then("step s23"),
+    ];
+    check_course(&story("late-read"), &expected);
+}
+
 #[cfg(feature = "mutants")]
 #[test]
 fn each_kills_its_mutant() {
     use afterimage_sim::verdict::Invariant::{self, *};
     // A member starts in spite of the damage, and may then be in doubt without a cause.
     const DAMAGE: &[Invariant] = &[CorruptionReported, AckedDurable, RecoveryIdempotent];
-    let written_for: [(&str, &str, &[Invariant]); 15] = [
+    let written_for: [(&str, &str, &[Invariant]); 17] = [
         ("figure-8", "commit-old-term", &[LeaderCompleteness]),
         (
             "deposed-leader",
@@ -468,6 +495,8 @@ fn each_kills_its_mutant() {
         ("dropped-piece", "dropped-piece-awaited", &[Converges]),
         ("failed-install", "failed-install-drops-term", &[Converges]),
         ("failed-save", "failed-save-never-ends", &[Converges]),
+        ("second-sender", "snapshots-spliced", &[RecoveryAvailable]),
+        ("late-read", "late-read-sent", &[StateMachineSafety]),
     ];
     let names: Vec<&str> = written_for.iter().map(|(story, ..)| *story).collect();
     for story in afterimage_sim::plan::STORIES {

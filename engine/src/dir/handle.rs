@@ -182,6 +182,7 @@ impl Handle {
                 Ok(0) => break,
                 Ok(n) => done += n,
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
+                Err(_) if done > 0 && !rule!(LateReadErrorsAreReported) => break,
                 Err(e) => return Err(self.error(Op::Read, e)),
             }
         }
@@ -197,6 +198,7 @@ impl Handle {
                 Ok(0) => break,
                 Ok(n) => done += n,
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
+                Err(_) if done > 0 && !rule!(LateReadErrorsAreReported) => break,
                 Err(e) => return Err(self.error(Op::Read, e)),
             }
         }

@@ -12,6 +12,7 @@ use crate::job::Job;
 use crate::knob::{Knob, Limit};
 use crate::raft::{LogView, Message, SnapshotRead};
 use crate::repair::Position;
+use crate::rule::rule;
 use crate::store::Store;
 
 use super::transfer::read_piece;
@@ -175,7 +176,7 @@ impl<S: StateMachine> Node<S> {
                         .term(last.index)
                         .is_ok_and(|term| term == last.term)
                 };
-                if entries.last().is_some_and(is_kept) {
+                if entries.last().is_some_and(is_kept) || !rule!(LateReadsAreCompared) {
                     self.bring(entries);
                 }
             }

@@ -191,7 +191,9 @@ impl<S: StateMachine> Node<S> {
         };
         let is_superfluous = install.meta().last_index <= self.replica.applied_index();
         let is_idle = reply_to.is_none() && *idle_ticks > self.settings.transfer_idle_ticks();
-        let is_outdated = *term < self.raft.term() && !self.raft.is_fetching_snapshot();
+        let is_outdated = *term < self.raft.term()
+            && !self.raft.is_fetching_snapshot()
+            && rule!(PiecesComeFromOneSnapshot);
         let sender_stopped = is_outdated || (is_idle && self.store.stalled().is_some());
         let is_abandoned = sender_stopped && rule!(AbandonedSnapshotsAreDropped);
         sometimes!(PiecesSuperfluous, is_superfluous);

@@ -301,7 +301,8 @@ impl<S: StateMachine> Node<S> {
         if ticks.is_multiple_of(timeout) && Arc::strong_count(&repairer.aside) == 1 {
             // During a repair they may be the only copies, unless a leader has the entries.
             let needs_room = self.store.is_short_of_space();
-            if !protocol.is_repairing() || (needs_room && self.raft.is_in_lease()) {
+            let has_copy = self.raft.is_in_lease() || !rule!(LastCopiesOutlastAFullDisk);
+            if !protocol.is_repairing() || (needs_room && has_copy) {
                 defensive!("aside-dropped-during-repair", protocol.is_repairing());
                 repairer.aside = Arc::default();
                 self.store.trim_aside(if needs_room {

@@ -182,6 +182,11 @@ impl Raft {
             done,
         } = piece;
         let term = self.term();
+        if !rule!(PiecesComeFromOneSnapshot)
+            && let Some(receiving) = self.receiving.as_mut().filter(|known| known.meta == meta)
+        {
+            (receiving.from, receiving.term) = (from, term);
+        }
         let kept = self.receiving.take().filter(|receiving| {
             // With another leader or a newer snapshot, the transfer begins again.
             receiving.from == from

@@ -43,6 +43,8 @@ pub enum Rule {
     WrittenBatchesDoNotWaitForSpace,
     /// A reader checks the checksum of what it reads.
     ReadersCheckRecords,
+    /// A read that fails after some of its bytes is an error, and not the end of the file.
+    LateReadErrorsAreReported,
     /// The commit hint covers only durable entries.
     HintsAreDurable,
     /// A group of batches is synced if any of them asks for that.
@@ -138,6 +140,8 @@ pub enum Rule {
     FollowersSayWhereATransferGoesOn,
     /// A transfer restarts with a newer snapshot if the entries after its own were purged.
     OutdatedTransfersBeginAgain,
+    /// So does a transfer from another sender, whose snapshot of the same state may have other bytes.
+    PiecesComeFromOneSnapshot,
     /// The membership changes by one server at a time.
     OneChangeAtATime,
     /// A leader changes the membership only after it has committed an entry of its own term.
@@ -186,6 +190,8 @@ pub enum Rule {
     InstallsRunOutsideTheNode,
     /// It also reads the log and the snapshot without holding the node.
     ReadsRunOutsideTheNode,
+    /// Entries that such a read returns are dropped if they were truncated meanwhile.
+    LateReadsAreCompared,
     /// The core is told when the node drops the pieces of a snapshot.
     DroppedPiecesAreReported,
     /// The batches that were held for an install are submitted even if it fails.
@@ -202,6 +208,8 @@ pub enum Rule {
     FullLogsCanCommit,
     /// A full log writes no entries that are replaced, or that hold up a term or a vote.
     FullLogsCanVote,
+    /// What a stalled write has left of such entries is hidden by a new segment.
+    StalledWritesAreHidden,
     /// After an I/O error of the reserve, the next append tries to restore it.
     FailedReservesAreRestored,
 
@@ -238,6 +246,8 @@ pub enum Rule {
     DoubtsAreRecordedFirst,
     /// The intact records of a damaged file stay available.
     DamagedFilesAreKept,
+    /// They stay on a full disk too, unless a leader has the entries.
+    LastCopiesOutlastAFullDisk,
     /// A member whose hard state is damaged or missing doubts its votes.
     LostVotesAreDoubted,
     /// A member on an empty directory doubts its votes, unless it founds its cluster.
@@ -292,6 +302,8 @@ pub enum Rule {
     OutnumberedMembersStop,
     /// Two logs with different nonces for one term have forked.
     TermsAreToldApart,
+    /// A member that leads a term again after a rollback gives it another nonce.
+    NoncesChangeWithEachOpen,
     /// Two logs with different terms at an index that both have committed have forked.
     CommitsAreCompared,
     /// A member follows no leader whose log lacks an entry that the member has committed.

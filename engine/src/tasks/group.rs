@@ -110,7 +110,7 @@ impl Group {
         for batch in state.queue.drain(..=position) {
             self.add(batch, written_index);
         }
-        if self.entries.is_empty() && self.may_be_in_segment {
+        if self.entries.is_empty() && self.may_be_in_segment && rule!(StalledWritesAreHidden) {
             // Only a new segment keeps the next open from finding them.
             self.cut = self.cut.or(Some(first));
         }

@@ -155,7 +155,11 @@ impl Protocol {
             doubt.map(|doubt| RepairEvent::InDoubt { doubt, noticed_by })
         };
         protocol.outputs.events.extend(event);
-        cx.raft.link_terms(protocol.memory.incarnation().nonce);
+        cx.raft.link_terms(if rule!(NoncesChangeWithEachOpen) {
+            protocol.memory.incarnation().nonce
+        } else {
+            protocol.memory.lineage.max(1)
+        });
         protocol.tick_sessions(cx);
         protocol.assert_invariants(cx);
         Ok(protocol)

@@ -89,7 +89,7 @@ seeded_bugs! {
         source: "raft-engine #219, raft-wal f7e2f7d",
         rows: &[5, 10],
         cause: "rename segment.tmp -> log-";
-    "accept-torn-record" in "store" by seed 34: Rule(Rule::RecordsAreChecked),
+    "accept-torn-record" in "store" by seed 8: Rule(Rule::RecordsAreChecked),
         breaks "no-resurrection" or "corruption-reported",
         "a record with a good header and torn data is accepted",
         source: "raft-engine #319",
@@ -141,7 +141,7 @@ seeded_bugs! {
         "recovery checks the last segment alone, whatever is durable before it",
         source: "commitlog, nano-wal: an open that checks nothing; crash model, rule 2",
         cause: "up first";
-    "stall-holds-written" in "store" by seed 190: Rule(Rule::WrittenBatchesDoNotWaitForSpace),
+    "stall-holds-written" in "store" by seed 155: Rule(Rule::WrittenBatchesDoNotWaitForSpace),
         breaks "store-obeys",
         "earlier batches stay unsynced while a later one waits for space",
         source: "this engine: a roll on a full disk, for a batch behind unsynced ones",
@@ -201,7 +201,7 @@ seeded_bugs! {
         source: "raft-engine #123, RATIS-587",
         rows: &[16],
         cause: "durable";
-    "truncate-oldest-first" in "store" by seed 756: Fs(FsBug::UnlinkHidden),
+    "truncate-oldest-first" in "store" by seed 762: Fs(FsBug::UnlinkHidden),
         breaks "no-resurrection" or "always-recoverable",
         "a truncation removes whole segments, the oldest first, before the cut is durable",
         source: "braft #119, RATIS-1887",
@@ -243,7 +243,7 @@ seeded_bugs! {
         source: "RATIS-1763, RATIS-2177",
         rows: &[25],
         cause: "refused";
-    "clean-too-much" in "store" by seed 14: Rule(Rule::OnlyWhatIsCoveredIsCleaned),
+    "clean-too-much" in "store" by seed 4: Rule(Rule::OnlyWhatIsCoveredIsCleaned),
         breaks "acked-durable" or "no-panic" or "options-kept",
         "the cleaner also removes segments that the snapshot does not cover",
         source: "RATIS-1763, raft-engine #315",
@@ -255,7 +255,7 @@ seeded_bugs! {
         source: "raft-engine #288",
         rows: &[27],
         cause: "rename segment.tmp -> log-";
-    "recover-without-copy" in "store" by seed 23: Rule(Rule::UnprovenRecordsAreWrittenAgain),
+    "recover-without-copy" in "store" by seed 25: Rule(Rule::UnprovenRecordsAreWrittenAgain),
         breaks "recovery-idempotent" or "acked-durable",
         "recovery acknowledges a tail that only the cache has",
         source: "crash-model finding: kill, restart, power cut",
@@ -272,7 +272,7 @@ seeded_bugs! {
         source: "NATS #8101",
         rows: &[29],
         cause: "rename snapshot.tmp -> snapshot";
-    "install-keeps-old-log" in "store" by seed 15: Rule(Rule::InstallsKillOldSegments),
+    "install-keeps-old-log" in "store" by seed 23: Rule(Rule::InstallsKillOldSegments),
         breaks "no-resurrection",
         "a discarding install leaves the old log's segments alive",
         source: "dqlite-raft #373",
@@ -448,7 +448,7 @@ seeded_bugs! {
         "learners vote, and what they have counts towards a quorum of the voters",
         source: "ra #427",
         cause: "role leader";
-    "snapshot-of-newest-members" in "membership-5" by seed 3: Rule(Rule::SnapshotsHaveTheMembersOfTheirEnd),
+    "snapshot-of-newest-members" in "membership-5" by seed 1: Rule(Rule::SnapshotsHaveTheMembersOfTheirEnd),
         breaks "membership-safety",
         "a snapshot has the newest membership, not that of its last entry",
         source: "canonical/raft #250",
@@ -556,10 +556,10 @@ seeded_bugs! {
     "wiped-member-votes" in "repair" by seed 8: Rule(Rule::ForgetfulMembersDoNotVote),
         breaks "doubt-limits-votes",
         "a member votes although it may have forgotten a vote";
-    "wiped-member-counted" in "repair" by seed 40: Rule(Rule::ForgetfulMembersDoNotCount),
+    "wiped-member-counted" in "repair" by seed 25: Rule(Rule::ForgetfulMembersDoNotCount),
         breaks "doubt-limits-commits",
         "a leader commits with the word of a member that may have forgotten a vote";
-    "catching-up-restores-vote" in "repair" by seed 5: Rule(Rule::VotesReturnAfterANewCommit),
+    "catching-up-restores-vote" in "repair" by seed 11: Rule(Rule::VotesReturnAfterANewCommit),
         breaks "doubt-lasts",
         "a wiped member counts again as soon as it has the leader's log";
     "wipe-unnoticed" in "repair" by seed 30: Rule(Rule::PeersRememberIncarnations),
@@ -616,13 +616,13 @@ seeded_bugs! {
     "dead-tail-blocks-fetch" in "repair" by seed 121: Rule(Rule::DeadTailsAreGivenUp),
         breaks "converges",
         "without a leader, a member keeps a dead tail and can't fetch the entries that it needs";
-    "first-starter-wins-after-loss" in "repair" by seed 205: Rule(Rule::TheBestLogWinsAfterALoss),
+    "first-starter-wins-after-loss" in "repair" by seed 319: Rule(Rule::TheBestLogWinsAfterALoss),
         breaks "converges",
         "after an accepted loss the first majority to start decides, and the best log is overwritten";
     "late-message-outlives-restart" in "repair" by seed 9: Rule(Rule::EarlierIncarnationsAreIgnored),
         breaks "old-messages-ignored",
         "a late message counts although its sender has restarted since, perhaps with fewer entries";
-    "doubt-ends-before-sync" in "repair" by seed 1: Rule(Rule::DoubtsEndWhenDurable),
+    "doubt-ends-before-sync" in "repair" by seed 4: Rule(Rule::DoubtsEndWhenDurable),
         breaks "doubt-lasts",
         "a doubt ends when the lost entries are appended again, and not when they are durable";
     "fetched-snapshot-keeps-term" in "repair" by seed 45: Rule(Rule::GatheredSnapshotsRaiseTheTerm),
@@ -724,4 +724,25 @@ seeded_bugs! {
     "later-member-not-awaited" in "repair" by seed 37: Rule(Rule::NamedMembersAreAwaited),
         breaks "start-awaits-peers",
         "a voter that was rolled back votes before it has heard a witness that joined later, although its peers know that member";
+    "snapshots-spliced" in "second-sender" by seed 1: Rule(Rule::PiecesComeFromOneSnapshot),
+        breaks "recovery-available" or "snapshot-state",
+        "a transfer goes on with another leader's snapshot of the same entry, which has other bytes",
+        cause: "snapshot";
+    "read-error-ends-file" in "member-store" by seed 218: Rule(Rule::LateReadErrorsAreReported),
+        breaks "store-reads" or "recovery-available",
+        "a read that fails after some bytes is taken for the end of the file",
+        cause: "read";
+    "stalled-write-returns" in "store" by seed 14: Rule(Rule::StalledWritesAreHidden),
+        breaks "no-resurrection" or "bad-file-reported",
+        "the records of a write that has stalled halfway come back after their truncation",
+        cause: "truncate";
+    "late-read-sent" in "late-read" by seed 1: Rule(Rule::LateReadsAreCompared),
+        breaks "state-machine-safety" or "log-matching",
+        "a leader sends entries that it has read before they were truncated";
+    "last-copies-make-room" in "repair" by seed 203: Rule(Rule::LastCopiesOutlastAFullDisk),
+        breaks "converges",
+        "a member on a full disk deletes the files that it has set aside, although there is no leader";
+    "nonce-outlives-rollback" in "repair" by seed 0: Rule(Rule::NoncesChangeWithEachOpen),
+        breaks "forks-stay-apart",
+        "a member that leads a term again after a rollback uses the same nonce, so the two histories are joined";
 }

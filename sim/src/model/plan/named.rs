@@ -41,6 +41,8 @@ pub const STORIES: &[NamedPlan] = named_plans![in "stories":
     "dropped-piece",
     "failed-install",
     "failed-save",
+    "second-sender",
+    "late-read",
 ];
 
 /// The plans for one store that `afterimage explore` crashes at every file operation, in the order
