@@ -147,7 +147,7 @@ mod seeded {
         DiscardedEntriesEndTheirTerm: OLDER_SNAPSHOT => PromiseBroken,
         TheBestLogWinsAfterALoss: ACCEPTED_LOSS => IncompleteLeader,
         UncommittedRemovalsAreAwaited: DEAD_REMOVAL => IncompleteLeader,
-        PeersShowCommittedRemovals: REPLACED_FOUNDER => NoOutlook,
+        CommittedRemovalsAreNotAwaited: REPLACED_FOUNDER => NoOutlook,
         NewerLogsNameTheMembers: REPLACED_FOUNDER => NoOutlook,
         OutlooksNeedMembers: REPLACED_FOUNDER => WrongOutlook,
         NonMembersGreetTheirPeers: REMOVED_WITNESS => Unnoticed,

@@ -342,8 +342,8 @@ pub enum Rule {
     TheBestLogWinsAfterALoss,
     /// That includes a member whose removal is not known to be committed.
     UncommittedRemovalsAreAwaited,
-    /// A peer's commit of that removal ends the wait too.
-    PeersShowCommittedRemovals,
+    /// A commit of that removal ends the wait, also if it is only remembered, or shown by a peer.
+    CommittedRemovalsAreNotAwaited,
     /// A member whose log a peer's supersedes waits for the members that the peer names.
     NewerLogsNameTheMembers,
     /// A member that knows no members records no outlook.

@@ -54,7 +54,6 @@ impl Protocol {
         if let Some(term) = theirs.history.term_at(index)
             && raft.history.term_at(index) == Some(term)
             && raft.membership_if_undone().is_some()
-            && rule!(PeersShowCommittedRemovals)
         {
             self.gather.committed = self.gather.committed.max(Position::new(term, index));
         }
@@ -64,7 +63,7 @@ impl Protocol {
     pub(super) fn required_by_log(&self, raft: &Raft) -> BTreeSet<NodeId> {
         let mut required = self.members(raft);
         if let Some(former) = raft.membership_if_undone()
-            && !self.is_change_committed_elsewhere(raft)
+            && !self.is_change_committed(raft)
             && rule!(UncommittedRemovalsAreAwaited)
         {
             defensive!("loss-with-uncommitted-change");
@@ -73,10 +72,13 @@ impl Protocol {
         required
     }
 
-    /// Whether a peer has shown that the newest change of the members in this log is committed.
-    fn is_change_committed_elsewhere(&self, raft: &Raft) -> bool {
+    /// Whether the newest change of the members in this log is committed, as an earlier incarnation
+    /// knew or a peer has shown.
+    fn is_change_committed(&self, raft: &Raft) -> bool {
         let Position { term, index } = self.gather.committed;
-        index >= raft.members_changed_at() && raft.history.term_at(index) == Some(term)
+        let changed_at = raft.members_changed_at();
+        let is_shown = index >= changed_at && raft.history.term_at(index) == Some(term);
+        (is_shown || self.committed(raft) >= changed_at) && rule!(CommittedRemovalsAreNotAwaited)
     }
 
     /// The roster of the best log among those that supersede this member's.
