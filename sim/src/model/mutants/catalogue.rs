@@ -729,7 +729,7 @@ seeded_bugs! {
         "a transfer goes on with another leader's snapshot of the same entry, which has other bytes",
         cause: "snapshot";
     "read-error-ends-file" in "member-store" by seed 218: Rule(Rule::LateReadErrorsAreReported),
-        breaks "store-reads" or "recovery-available",
+        breaks "store-reads" or "recovery-available" or "salvage-reports-loss",
         "a read that fails after some bytes is taken for the end of the file",
         cause: "read";
     "stalled-write-returns" in "store" by seed 14: Rule(Rule::StalledWritesAreHidden),
@@ -742,7 +742,7 @@ seeded_bugs! {
     "last-copies-make-room" in "repair" by seed 203: Rule(Rule::LastCopiesOutlastAFullDisk),
         breaks "converges",
         "a member on a full disk deletes the files that it has set aside, although there is no leader";
-    "nonce-outlives-rollback" in "repair" by seed 0: Rule(Rule::NoncesChangeWithEachOpen),
+    "nonce-outlives-rollback" in "repair" by seed 170: Rule(Rule::NoncesChangeWithEachOpen),
         breaks "forks-stay-apart",
         "a member that leads a term again after a rollback uses the same nonce, so the two histories are joined";
 }
