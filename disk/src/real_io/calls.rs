@@ -8,6 +8,7 @@ use std::{io, thread};
 use afterimage_syscalls::changes::{Change, HiddenPath, changes, keeps_nothing, read_real_link};
 use afterimage_syscalls::contacts::{self, Contacts, Denial};
 use afterimage_syscalls::filter::{CONTACTS, HIDING, OLD_CHANGES, OPENS, OUTSIDE_CHANGES};
+use afterimage_syscalls::privileges::give_up_the_machine;
 use afterimage_syscalls::seccomp::{Only, guarding_filter, listen_to_calls, native};
 use afterimage_syscalls::{Call, Caller, handover, serve};
 use libc::{c_long, sock_filter};
@@ -47,6 +48,7 @@ pub fn refuse_changes<T: Send>(
 /// Guards the processes that the calling thread forks from now on. A [`ForkGuard`] must be at the other
 /// end of `socket`.
 pub fn guard_forks(socket: impl AsFd) -> Result<(), RealIoError> {
+    give_up_the_machine().map_err(unprotected)?;
     let listener = listen_to_calls(&held_calls()).map_err(unprotected)?;
     let sent = handover::send(socket, std::process::id().into(), listener);
     sent.map_err(RealIoError::Unprotected)

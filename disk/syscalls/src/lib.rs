@@ -8,6 +8,7 @@ pub mod changes;
 pub mod contacts;
 pub mod filter;
 pub mod handover;
+pub mod privileges;
 pub mod seccomp;
 pub mod sys;
 mod watch;

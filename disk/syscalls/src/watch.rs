@@ -11,6 +11,7 @@ use libc::{seccomp_notif, sock_filter};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::{Errno, retry_on_intr};
 
+use crate::privileges::give_up_the_machine;
 use crate::seccomp::{answer_call, held_call, listen_to_calls, wake_in_turn};
 use crate::{Call, Caller, lock};
 
@@ -64,6 +65,7 @@ impl Watcher {
                     .name(name)
                     .spawn_scoped(scope, move || -> io::Result<T> {
                         let _running = ShutDownOnDrop(running);
+                        give_up_the_machine()?;
                         let sent = sender.send(listen_to_calls(filter)?);
                         sent.expect("the receiver waits for the listener");
                         Ok(work())

@@ -42,6 +42,23 @@ fn without_a_listener_a_test_must_allow_real_files() {
 }
 
 #[test]
+fn a_store_of_root_and_its_children_have_no_right_over_the_network() {
+    const NET_ADMIN: u64 = 1 << 12;
+    let has_right = || {
+        let mut grep = std::process::Command::new("grep");
+        let status = grep
+            .args(["^CapPrm:", "/proc/self/status"])
+            .output()
+            .unwrap();
+        let line = String::from_utf8(status.stdout).unwrap();
+        u64::from_str_radix(line["CapPrm:".len()..].trim(), 16).unwrap() & NET_ADMIN != 0
+    };
+    let (before, inside) = (has_right(), OnceLock::new());
+    explore(Explore::new(), || _ = inside.get_or_init(has_right)).assert();
+    assert_eq!((inside.get(), has_right()), (Some(&false), before));
+}
+
+#[test]
 fn a_test_on_a_pool_that_an_earlier_test_has_started_names_that_cause() {
     let (wake, woken) = mpsc::channel::<()>();
     let (woken, pool) = (Mutex::new(Some(woken)), OnceLock::new());

@@ -126,18 +126,12 @@ impl Rules {
 }
 
 impl Ruleset {
-    /// Restricts this thread and all that it starts. Without privileges, it first gives up gaining any.
+    /// Restricts this thread and all that it starts.
     pub fn enforce(&self) -> io::Result<()> {
+        afterimage_syscalls::privileges::give_up_the_machine()?;
         let (restrict, ruleset) = (libc::SYS_landlock_restrict_self, self.0.as_raw_fd());
         // SAFETY: no pointer is passed.
-        let enforce = || checked(unsafe { libc::syscall(restrict, ruleset, 0_u32) }).map(drop);
-        match enforce() {
-            Err(error) if error.raw_os_error() == Some(libc::EPERM) => {
-                rustix::thread::set_no_new_privs(true)?;
-                enforce()
-            }
-            enforced => enforced,
-        }
+        checked(unsafe { libc::syscall(restrict, ruleset, 0_u32) }).map(drop)
     }
 }
 

@@ -304,3 +304,24 @@ fn without_landlock_no_command_runs_until_the_user_accepts_the_risk() {
     test("--no-sandbox --check ./marks -- ./save sync sync", 0);
     assert!(shell.path().join("ran").exists());
 }
+
+#[test]
+fn a_check_of_root_can_not_change_the_machine() {
+    require!(recorder());
+    require!(crate::machine::namespaces());
+    let shell = Shell::new();
+    shell.script(
+        "rename",
+        "#!/bin/sh\nhostname changed\nexec ./check \"$@\"\n",
+    );
+    // In these namespaces, any user is root of a machine whose name does not matter.
+    let name_after = |options: &str| {
+        let test = format!(
+            "afterimage test --level 1 --recorder ptrace {options} --check ./rename -- ./save sync sync"
+        );
+        let line = format!("unshare -Uru sh -ec 'hostname kept; {test} >&2; hostname'");
+        shell.run_expecting(&line, 0).stdout
+    };
+    assert_eq!(name_after(""), b"kept\n");
+    assert_eq!(name_after("--no-sandbox"), b"changed\n");
+}
