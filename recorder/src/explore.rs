@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use afterimage_disk::__private::{Fixes, suppressed_images};
 use afterimage_disk::explain::{Options, Progress, resume_search};
-use afterimage_disk::recording::finished;
+use afterimage_disk::recording::{Node, finished};
 use afterimage_disk::shard::Shard;
 
 use crate::capture::notes::Note;
@@ -108,6 +108,12 @@ pub fn search_from<'a>(
         crash_recoveries(recording, explore, &checker, &explained)?;
     second.is_complete &= explained.sound.len() < SOUND_MAX;
     let caveats = checker.oracle.caveats(&explained.findings)?;
+    // A finding shows that the check can fail. The other two kinds of check have gaps of their own.
+    let can_be_silent =
+        old_or_new || matches!(explore.check, Check::Restart(_)) && comparison.is_none();
+    let is_empty_pass =
+        !can_be_silent && explained.findings.is_empty() && has_nothing_to_lose(recording);
+    let blind_check = blind_check.or(is_empty_pass.then_some(Omission::NothingToLose));
     let blind_check = blind_check.filter(|_| !caveats.left_out.iter().any(sees_nothing));
     let omissions = (caveats.left_out.into_iter().chain(blind_check))
         .chain(hidden_states(recording, !old_or_new))
@@ -165,6 +171,12 @@ pub fn search_from<'a>(
         found,
         report,
     })
+}
+
+/// Whether an empty directory is a correct state at each crash.
+fn has_nothing_to_lose(recording: &Recording) -> bool {
+    let mut before = recording.before.iter();
+    recording.printed().next().is_none() && before.all(|entry| entry.node == Node::Dir)
 }
 
 /// Such a gap is the cause of any that a probe of the check finds.

@@ -43,6 +43,12 @@ pub(crate) enum Omission {
          --observe or --check. To test only the restart, pass --integrity"
     )]
     NoCheck,
+    #[error(
+        "whether any data survives: the program starts without files and prints no line, so it may lose \
+         all that it saves. Print a line to standard output after each save. To test only consistency, \
+         pass --integrity"
+    )]
+    NothingToLose,
     #[error("all crash states: the check never opened anything in DIR and never failed. {advice}")]
     OpensNothing { advice: &'static str },
     #[error(
@@ -335,7 +341,7 @@ impl Omission {
         use Omission::*;
         match self {
             // These hide only the loss of acknowledged data, which `--integrity` permits.
-            LateOutput | NoCheck | IgnoresAcknowledgements | ShowsNoChange | ShowsNoLoss
+            LateOutput | NoCheck | NothingToLose | IgnoresAcknowledgements | ShowsNoChange | ShowsNoLoss
             | UnshownSave(_) | ShowsNoContents | IgnoresContents | NoLaterSave | CheckNeverSaves(_)
             | PrintsEarly | SavesAfterLastLine | SavesAfterLine | IgnoresLines
             | IgnoresLaterAcknowledgements => {

@@ -29,6 +29,16 @@ fn put_real(dir: &Path, acks: &Acks<u8>) -> Outcome {
 }
 
 #[test]
+fn a_workload_without_acknowledgements() {
+    let run = |explore: Explore| {
+        let workload = |_, _: &Acks<u8>| Ok(fs::write("/7", "7")?);
+        explore.run(workload, |_, _| Ok(fs::exists("/7").map(drop)?))
+    };
+    assert_vacuous(run(Explore::new()), "acknowledges nothing");
+    run(Explore::new().integrity(true)).assert();
+}
+
+#[test]
 fn a_store_on_the_real_disk() {
     let dir = tempfile::tempdir().unwrap();
     let explore = Explore::new().allow_real_io(true);

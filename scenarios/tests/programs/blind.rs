@@ -33,6 +33,23 @@ fn a_test_without_a_check_passes_only_if_it_asks_for_no_durability() {
 }
 
 #[test]
+fn a_program_must_have_something_to_lose() {
+    require!(recorder());
+    let shell = Shell::new();
+    shell.script(
+        "whole",
+        "#!/bin/sh\n[ ! -e $1/f ] || grep -q version $1/f\n",
+    );
+    let silent = format!("sh -c '{SAVE}; save version1'");
+    for check in ["--check ./whole", "--observe 'cat f; true'"] {
+        assert_blind(&shell, check, &silent, "prints no line");
+        assert_sees(&shell, &format!("{check} --integrity"), &silent);
+    }
+    let old = "--setup 'echo version0 > f' --check 'grep -q version \"$1/f\"; exit $?; :'";
+    assert_sees(&shell, old, &silent);
+}
+
+#[test]
 fn a_check_must_read_its_directory() {
     require!(recorder());
     let shell = Shell::new();

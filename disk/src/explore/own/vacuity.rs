@@ -117,8 +117,10 @@ pub(super) fn after_pass(
         return Ok(Some(coverage::DURABILITY));
     }
     let (Some(first), Some(last)) = (workload.acks.first(), workload.acks.last()) else {
-        require_contents(under_test, workload)?;
-        return require_later_saves(under_test);
+        return Err(vacuous(
+            "the workload acknowledges nothing, so it may lose all that it saves",
+            &format!("Call `Acks::ack` after each save. {ONLY_CONSISTENCY}"),
+        ));
     };
     // A check that works rejects a disk that lacks what was acknowledged. Each prefix is tried,
     // because the workload may delete what it wrote.
