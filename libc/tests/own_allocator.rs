@@ -34,7 +34,8 @@ unsafe impl GlobalAlloc for Locking {
 fn an_allocator_with_a_spin_lock_works() {
     let write = |name: u8| fs::write(format!("/sim/{name}"), "").unwrap();
     let mount = afterimage_libc::mount("/sim");
-    let explored = mount.schedule_threads(Explore::new()).run::<(), _, _>(
+    let explore = Explore::new().integrity(true);
+    let explored = mount.schedule_threads(explore).run::<(), _, _>(
         |_, _| {
             thread::scope(|scope| (scope.spawn(|| write(1)), write(2)).1);
             Ok(())

@@ -84,7 +84,7 @@ fn a_failure_is_not_shrunk_into_another() {
 #[test]
 fn the_limits_of_a_pass_are_shown_under_the_harness_or_fail_it() {
     let ending_early = |explore: Explore| {
-        explore.known(&["gives up"]).run(
+        explore.integrity(true).known(&["gives up"]).run(
             |_, _: &Acks<()>| {
                 File::create("data")?;
                 Err("the workload gives up".into())

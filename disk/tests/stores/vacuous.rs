@@ -160,13 +160,13 @@ fn a_workload_s_assertion_is_no_report_of_a_fault() {
 #[test]
 fn a_recovery_s_assertion_is_no_report_of_a_fault_even_without_durability() {
     for assertion in ASSERTIONS {
-        for is_integrity in [false, true] {
+        for acknowledges in [false, true] {
             let explore = |takes_error_for_absence: bool| {
-                let explore = Explore::new().io_faults(true).integrity(is_integrity);
+                let explore = Explore::new().io_faults(true).integrity(true);
                 explore.run(
                     |_, acks| {
                         fs::write("data", "")?;
-                        if is_integrity {
+                        if acknowledges {
                             acks.ack(());
                         }
                         Ok(())
