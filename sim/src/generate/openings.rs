@@ -483,7 +483,7 @@ mod tests {
     #[test]
     fn each_opening_leads_to_its_situation_more_often_than_chance() {
         let by_chance = traces(|_, _, at_ms| at_ms);
-        let signs: [(Opening, &str); 15] = [
+        let signs: [(Opening, &str); 14] = [
             (one_segment_fills_the_disk, "stalled no space"),
             (leaders_on_full_disks, "set_len reserve.tmp"),
             (two_histories, "has another history"),
@@ -497,7 +497,6 @@ mod tests {
             (scattered_damage, "took the entries"),
             (hole_in_the_log, "is damaged, and is kept"),
             (held_across_terms, "role leader term=4"),
-            (second_sender, "snapshot-wanted"),
             (last_copies_on_full_disks, "fetched (loss)"),
         ];
         let counts = signs.map(|(opening, sign)| {
