@@ -1,6 +1,7 @@
 //! The step after `run.rs` has recorded a program: searches the recording for crashes after which
 //! the user's check fails, and explains them.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use afterimage_disk::__private::{Fixes, suppressed_images};
@@ -108,12 +109,9 @@ pub fn search_from<'a>(
         crash_recoveries(recording, explore, &checker, &explained)?;
     second.is_complete &= explained.sound.len() < SOUND_MAX;
     let caveats = checker.oracle.caveats(&explained.findings)?;
-    // A finding shows that the check can fail. The other two kinds of check have gaps of their own.
-    let can_be_silent =
-        old_or_new || matches!(explore.check, Check::Restart(_)) && comparison.is_none();
-    let is_empty_pass =
-        !can_be_silent && explained.findings.is_empty() && has_nothing_to_lose(recording);
-    let blind_check = blind_check.or(is_empty_pass.then_some(Omission::NothingToLose));
+    // A finding shows that the check can fail.
+    let empty = nothing_to_lose(recording, explore, checking);
+    let blind_check = blind_check.or(empty.filter(|_| explained.findings.is_empty()));
     let blind_check = blind_check.filter(|_| !caveats.left_out.iter().any(sees_nothing));
     let omissions = (caveats.left_out.into_iter().chain(blind_check))
         .chain(hidden_states(recording, !old_or_new))
@@ -137,10 +135,8 @@ pub fn search_from<'a>(
             - set_aside_at_first,
     };
     let matched = [checker.matched(), later_saves.matched, restarts.matched];
-    let is_unmatched = |text: &&String| !matched.iter().any(|texts| texts.contains(*text));
-    let unmatched = explore.known.iter().filter(is_unmatched);
     let mut report = TestReport {
-        unmatched_known: unmatched.cloned().collect(),
+        unmatched_known: unmatched(&explore.known, &matched),
         search: explore.describe(checking),
         complete: coverage.is_complete(),
         coverage: Some(coverage),
@@ -173,10 +169,25 @@ pub fn search_from<'a>(
     })
 }
 
-/// Whether an empty directory is a correct state at each crash.
-fn has_nothing_to_lose(recording: &Recording) -> bool {
-    let mut before = recording.before.iter();
-    recording.printed().next().is_none() && before.all(|entry| entry.node == Node::Dir)
+/// The gap, if an empty directory is a correct state at each crash.
+fn nothing_to_lose(
+    recording: &Recording,
+    explore: &Explore,
+    checking: &Checking,
+) -> Option<Omission> {
+    let has_own_gap = match checking.comparison {
+        Some(ref comparison) => *comparison == Comparison::OldOrNew,
+        None => matches!(explore.check, Check::Restart(_)),
+    };
+    let has_no_files = recording.before.iter().all(|entry| entry.node == Node::Dir);
+    let is_silent = recording.printed().next().is_none();
+    (has_no_files && is_silent && !has_own_gap).then_some(Omission::NothingToLose)
+}
+
+/// The `known` texts that no search has matched.
+fn unmatched(known: &[String], matched: &[BTreeSet<String>]) -> Vec<String> {
+    let is_unmatched = |text: &&String| !matched.iter().any(|texts| texts.contains(*text));
+    known.iter().filter(is_unmatched).cloned().collect()
 }
 
 /// Such a gap is the cause of any that a probe of the check finds.
