@@ -502,7 +502,7 @@ fn a_check_must_verify_more_than_that_each_file_exists() {
         shell.script(
             "check",
             &format!("#!/bin/sh\nfor key in $(cat $2); do {test} $1/$key || exit; done\n"),
-        )
+        );
     };
     for shallow in ["test -s", "cat"] {
         write(shallow);
