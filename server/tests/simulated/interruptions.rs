@@ -61,7 +61,7 @@ fn a_save_that_is_cut_short_stops_no_rebuild() {
         let slow = DiskConfig::new().sync_latency(sync..=sync);
         NodeDisk::of(world.machine(LEADER)).configure(slow);
         let saves = madsim::task::spawn(async move {
-            for number in 0.. {
+            for number in 0..u32::MAX {
                 // Both may fail while the member rebuilds its state.
                 drop(client.propose(format!("work 0 save{number} ")).await);
                 drop(client.snapshot(LEADER).await);
