@@ -434,10 +434,11 @@ fn the_check_of_a_silent_program_must_notice_damage() {
     let shell = Shell::new();
     shell.script("program", &format!("#!/bin/sh\n{SAVE}\nsave 1\n"));
     shell.script("reads", "#!/bin/sh\ncat $1/f; exit 0\n");
-    shell.script("verifies", "#!/bin/sh\n[ ! -e $1/f ] || grep -qx 1 $1/f\n");
-    assert_blind(&shell, "--check ./reads", "./program", "only zeros");
-    assert_sees(&shell, "--check ./reads --integrity", "./program");
-    assert_sees(&shell, "--check ./verifies", "./program");
+    shell.script("verifies", "#!/bin/sh\ngrep -qx '[01]' $1/f\n");
+    let with = |check: &str| format!("--setup 'echo 0 > f' --check {check}");
+    assert_blind(&shell, &with("./reads"), "./program", "only zeros");
+    assert_sees(&shell, &with("./reads --integrity"), "./program");
+    assert_sees(&shell, &with("./verifies"), "./program");
 }
 
 #[test]
@@ -449,9 +450,10 @@ fn only_the_complaint_about_the_initial_files_is_suppressed() {
     let index = "touch index; sync .";
     let write = |script: &str| shell.script("program", &format!("#!/bin/sh\n{SAVE}\n{script}\n"));
     write(&format!("{index}; save 1"));
-    assert_blind(&shell, "--check ./check", "./program", "before the start");
+    let check = "--integrity --check ./check";
+    assert_blind(&shell, check, "./program", "before the start");
     write(&format!("save 1; {index}"));
-    assert_sees(&shell, "--check ./check", "./program");
+    assert_sees(&shell, check, "./program");
 }
 
 #[test]

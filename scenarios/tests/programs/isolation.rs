@@ -122,8 +122,9 @@ fn no_daemon_outlives_its_check() {
                   read -r _ < started\n[ -z \"$THEN\" ] || eval \"$THEN\"\n";
     shell.script("daemon", daemon);
     shell.run_expecting("mkfifo started; afterimage record -o a.rec -- touch a", 0);
-    let explore =
-        format!("afterimage explore a.rec {QUICK} --jobs 1 --allow-write . --check ./daemon");
+    let explore = format!(
+        "afterimage explore a.rec {QUICK} --integrity --jobs 1 --allow-write . --check ./daemon"
+    );
     for mode in ["", WITHOUT] {
         for (then, limit, status) in [
             ("", "20s", 0),
@@ -143,7 +144,9 @@ fn without_namespaces_the_report_says_so() {
     require!(recorder());
     let shell = Shell::new();
     let check = r#"--check '[ "$AFTERIMAGE_JOB" -lt 2 ] && ls "$1" >&3 #'"#;
-    let line = format!("{WITHOUT} afterimage test --jobs 2 {check} --json - -- touch a 3> seen");
+    let line = format!(
+        "{WITHOUT} afterimage test --integrity --jobs 2 {check} --json - -- touch a 3> seen"
+    );
     assert!(notes(&shell.json(&line, 0)).contains("without namespaces"));
     assert!(shell.run("grep -q a seen").status.success());
 }
@@ -166,7 +169,11 @@ fn a_check_that_needs_the_processes_of_the_host_runs_without_namespaces() {
     require!(namespaces());
     let shell = Shell::new();
     let check = format!("grep -q . /proc/{}/cmdline", std::process::id());
-    let report = shell.test(&format!("--check '{check} && ls'"), "touch a", 0);
+    let report = shell.test(
+        &format!("--integrity --check '{check} && ls'"),
+        "touch a",
+        0,
+    );
     assert!(report["warnings"].to_string().contains("in namespaces"));
 }
 
@@ -189,7 +196,7 @@ fn the_network_is_that_of_the_host_unless_a_private_one_is_asked_for() {
     shell.script("listen", LISTEN);
     let host = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = host.local_addr().expect("an address").port();
-    let options = format!("{QUICK} --jobs 2 --check");
+    let options = format!("{QUICK} --integrity --jobs 2 --check");
     let on_host = format!("--allow-network {options} './listen 0 {port}'");
     let report = shell.test(&on_host, "touch a", 0);
     assert_eq!(report["warnings"], json!([]));
@@ -212,7 +219,9 @@ fn checks_with_the_same_address_run_one_at_a_time() {
                  server.bind(\"\\0\" + sys.argv[1])\nserver.listen()\n\
                  for line in sys.stdin: os.listdir(line.split()[0]); print(\"ok\", flush=True)' \"$PWD$1\"\n";
     shell.script("serve", serve);
-    let test = |options: &str| notes(&shell.test(&format!("--jobs 2 {options}"), "touch a b", 0));
+    let test = |options: &str| {
+        notes(&shell.test(&format!("--integrity --jobs 2 {options}"), "touch a b", 0))
+    };
     let fixed = test("--server ./serve");
     assert!(
         fixed.contains("one at a time: each listens on @"),
@@ -235,7 +244,11 @@ fn a_check_that_finds_its_address_in_use_is_repeated_alone() {
     let check = "#!/bin/sh\nmkdir 1 || mkdir 2 || ! mkdir 3 || \
                  { echo 'bind: Address already in use'; exit 1; }\nls \"$1\"\n";
     shell.script("check", check);
-    let report = shell.test("--jobs 2 --allow-write . --check ./check", "touch a b", 0);
+    let report = shell.test(
+        "--jobs 2 --integrity --allow-write . --check ./check",
+        "touch a b",
+        0,
+    );
     assert!(notes(&report).contains("one at a time"), "{report}");
 }
 

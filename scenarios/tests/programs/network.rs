@@ -113,7 +113,7 @@ fn no_kind_of_socket_reaches_a_real_server_unless_the_user_permits_it() {
         shell.script("check.py", &format!("{PYTHON}{names}{tried}"));
     };
     shell.run_expecting("afterimage record -o a.rec -- touch a", 0);
-    let explore = format!("afterimage explore a.rec {QUICK} --allow-write . {CHECK}");
+    let explore = format!("afterimage explore a.rec {QUICK} --integrity --allow-write . {CHECK}");
     for (call, address) in &calls {
         write_check(&[*call]);
         for mode in MODES {
@@ -170,7 +170,7 @@ fn a_check_reaches_the_servers_that_it_starts() {
     let shell = Shell::new();
     shell.script("check.py", &format!("{PYTHON}{OWN_SERVERS}"));
     for mode in MODES {
-        let options = format!("{QUICK} --jobs 2 --allow-write . {CHECK}");
+        let options = format!("{QUICK} --integrity --jobs 2 --allow-write . {CHECK}");
         shell.run_expecting(&format!("{mode} afterimage test {options} -- touch a"), 0);
     }
 }
@@ -255,7 +255,7 @@ fn what_libc_does_by_itself_is_no_refusal_but_another_machine_is() {
     let explore = |name: &str, mode: &str, check: &str| {
         shell.script("check.py", &format!("{PYTHON}{check}"));
         format!(
-            "NAME={name} {mode} unshare -Urmnu ./machine afterimage explore a.rec {QUICK} {CHECK}"
+            "NAME={name} {mode} unshare -Urmnu ./machine afterimage explore a.rec {QUICK} --integrity {CHECK}"
         )
     };
     let quiet = "assert socket(AF_UNIX).connect_ex('/run/nscd/socket') == 2

@@ -192,7 +192,8 @@ fn a_pass_says_what_the_observer_could_not_show() {
 fn the_observer_is_the_recovery_that_a_second_crash_interrupts() {
     require!(recorder());
     let shell = Shell::new();
-    let options = "--setup 'echo 0 > old' --observe './dump | sort' --depth 2 --level 1";
+    let options =
+        "--setup 'echo 0 > old' --observe './dump | sort' --depth 2 --level 1 --integrity";
     let script = "echo 1 > other; sync other .";
     for (sync, status) in [(":", 1), ("sync", 0)] {
         let upgrade = format!("if [ -e old ]; then cat old > f; {sync} f .; rm old; fi");

@@ -51,7 +51,7 @@ fn scratch_directories_are_private() {
     for recorder in recorders() {
         let line = format!(
             "a=$PWD/access; AFTERIMAGE_NO_NAMESPACES=1 afterimage test --recorder {recorder} \
-             --level 1 --setup \"$a .\" --observe \"$a .; cat f || :\" \
+             --level 1 --integrity --setup \"$a .\" --observe \"$a .; cat f || :\" \
              -- sh -c \"$a .; echo 1 > t; sync t; mv t f\" 3> seen"
         );
         shell.run_expecting(&line, 0);

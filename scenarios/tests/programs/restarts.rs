@@ -13,7 +13,7 @@ const OLD_OR_NEW: &str = "--old-or-new";
 /// There is a record for each acknowledgement.
 const COUNT: &str = "#!/bin/sh
 show=$PWD/show; cd \"$1\"
-[ $($show | grep -vc old) -ge $(grep -c saved \"$2\") ] || { echo 'a record is gone'; exit 1; }
+[ $($show | tr -d '\\0' | grep -vc old) -ge $(grep -c saved \"$2\") ] || { echo 'a record is gone'; exit 1; }
 ";
 
 pub const JSONL: &str = "grep -aE '^[{][^{}[:cntrl:]]*[}]$' log | tr -d ' '";

@@ -74,18 +74,21 @@ fn a_check_finds_no_other_process_and_can_stop_its_own_daemon() {
     for mode in MODES {
         let check = format!("--check 'python3 -IS signals.py {pid}'");
         shell.run_expecting(
-            &format!("{mode} afterimage test {QUICK} {check} -- touch a"),
+            &format!("{mode} afterimage test {QUICK} --integrity {check} -- touch a"),
             0,
         );
     }
     if namespaces().is_ok() {
         // The check fails in a PID namespace, so it is tried without one.
         let check = format!("--check 'grep -q cat /proc/{pid}/comm && ! kill {pid} && ls'");
-        let report = shell.test(&format!("{QUICK} {check}"), "touch a", 0);
+        let report = shell.test(&format!("{QUICK} --integrity {check}"), "touch a", 0);
         assert!(report["warnings"].to_string().contains("in namespaces"));
     }
     assert!(bystander.answers());
-    let test = format!("{} afterimage test {QUICK} --no-sandbox", MODES[1]);
+    let test = format!(
+        "{} afterimage test {QUICK} --integrity --no-sandbox",
+        MODES[1]
+    );
     let check = format!("--check 'kill {pid}; ls'");
     shell.run_expecting(&format!("{test} {check} -- touch a"), 0);
     assert!(!bystander.answers());

@@ -284,7 +284,7 @@ fn the_largest_durations_are_no_limit() {
     );
     let limits = format!("--check-limit {0}s --time {0}s --depth 2", u64::MAX);
     for check in ["--check ls", "--server ./serve"] {
-        shell.test(&format!("{limits} {check}"), "touch a", 0);
+        shell.test(&format!("--integrity {limits} {check}"), "touch a", 0);
     }
 }
 
