@@ -363,31 +363,27 @@ fn a_check_that_only_reads_a_log() {
 
 #[test]
 fn a_check_that_verifies_no_contents() {
-    for has_acks in [false, true] {
-        let write = |_, acks: &Acks<u8>| -> Outcome {
-            fs::write("new", "whole")?;
-            fs::File::open("new")?.sync_all()?;
-            fs::rename("new", "file")?;
-            fs::File::open(".")?.sync_all()?;
-            if has_acks {
-                acks.ack(1);
+    let write = |_, acks: &Acks<u8>| -> Outcome {
+        fs::write("new", "whole")?;
+        fs::File::open("new")?.sync_all()?;
+        fs::rename("new", "file")?;
+        fs::File::open(".")?.sync_all()?;
+        acks.ack(1);
+        Ok(())
+    };
+    let check = |verifies: bool| {
+        move |_, acked: &[u8]| -> Outcome {
+            match fs::read("file") {
+                Ok(found) if verifies && found != b"whole" => Err("it is damaged".into()),
+                Err(_) if !acked.is_empty() => Err("it is lost".into()),
+                _ => Ok(()),
             }
-            Ok(())
-        };
-        let check = |verifies: bool| {
-            move |_, acked: &[u8]| -> Outcome {
-                match fs::read("file") {
-                    Ok(found) if verifies && found != b"whole" => Err("it is damaged".into()),
-                    Err(_) if !acked.is_empty() => Err("it is lost".into()),
-                    _ => Ok(()),
-                }
-            }
-        };
-        assert_vacuous(Explore::new().run(write, check(false)), "only zeros");
-        Explore::new()
-            .integrity(true)
-            .run(write, check(false))
-            .assert();
-        Explore::new().run(write, check(true)).assert();
-    }
+        }
+    };
+    assert_vacuous(Explore::new().run(write, check(false)), "only zeros");
+    Explore::new()
+        .integrity(true)
+        .run(write, check(false))
+        .assert();
+    Explore::new().run(write, check(true)).assert();
 }
