@@ -12,6 +12,9 @@ use super::interpolation::{Definitions, Variables, read_text, reference};
 
 /// A shorter value, such as `1` or `true`, would match unrelated text.
 const MASKED_CHARS_MIN: usize = 6;
+/// The limit for a variable whose name has one of [`SECRET_WORDS`], since passwords such as `root` are common.
+const SECRET_CHARS_MIN: usize = 3;
+const SECRET_WORDS: [&str; 7] = ["AUTH", "CRED", "KEY", "PASS", "PW", "SECRET", "TOKEN"];
 /// A shorter piece of a value at the edge of a packet would match too much else.
 const PIECE_LEN_MIN: usize = 4;
 
@@ -112,8 +115,15 @@ impl VariableSources {
 
 impl VariableValues {
     fn add(&mut self, name: &str, value: String) {
+        let in_capitals = name.to_uppercase();
+        let is_secret = SECRET_WORDS.iter().any(|word| in_capitals.contains(word));
+        let chars_min = if is_secret && value.lines().count() == 1 {
+            SECRET_CHARS_MIN
+        } else {
+            MASKED_CHARS_MIN
+        };
         let lines = value.lines().map(str::trim);
-        let masked = lines.filter(|line| line.chars().count() >= MASKED_CHARS_MIN);
+        let masked = lines.filter(|line| line.chars().count() >= chars_min);
         for line in masked {
             let spellings = json_spellings(line).into_iter();
             self.masks
@@ -157,8 +167,9 @@ impl VariableValues {
                 let starts = if masked.is_empty() { value.len() } else { 1 };
                 let ends = (0..starts).map(|start| &value.as_bytes()[start..]);
                 let mut pieces = ends.map(|end| &end[..end.len().min(rest.len())]);
+                let len_min = PIECE_LEN_MIN.min(value.len());
                 let piece =
-                    pieces.find(|piece| piece.len() >= PIECE_LEN_MIN && rest.starts_with(piece))?;
+                    pieces.find(|piece| piece.len() >= len_min && rest.starts_with(piece))?;
                 Some((piece.len(), reference.as_bytes()))
             });
             let (taken, shown) = found.unwrap_or((1, std::slice::from_ref(next)));
@@ -262,6 +273,19 @@ mod tests {
                 .mask_packet("a top#s\u{e9}cret b".as_bytes(), 3)
                 .unwrap(),
             b"a {$PW}"
+        );
+    }
+
+    #[test]
+    fn a_short_value_is_masked_if_its_name_says_that_it_is_a_secret() {
+        let mut values = VariableValues::default();
+        values.add("db_password", "xQz".to_owned());
+        values.add("DEBUG", "true".to_owned());
+        let (text, masked) = ("app:xQz@n1 true", "app:{$db_password}@n1 true");
+        assert_eq!(values.mask(text), masked);
+        assert_eq!(
+            values.mask_packet(text.as_bytes(), 48).unwrap(),
+            masked.as_bytes()
         );
     }
 }
