@@ -363,7 +363,7 @@ fn a_closure_changes_no_real_file() {
     let test = |write: fn(&Path)| {
         std::fs::write(&index, "real").unwrap();
         let index = index.clone();
-        Test::new(["touch", "a"]).check(move |dir, _| {
+        Test::new(["touch", "a"]).integrity().check(move |dir, _| {
             std::fs::write(dir.join("recovered"), "").unwrap();
             tempfile::NamedTempFile::new().unwrap();
             std::fs::read_dir(dir).unwrap();
@@ -395,7 +395,7 @@ fn a_thread_pool_that_a_closure_has_started_is_free_afterwards() {
     require!(recorder());
     let (jobs, queue) = std::sync::mpsc::channel::<Box<dyn FnOnce() + Send>>();
     let queue = Mutex::new(Some(queue));
-    let test = Test::new(["touch", "a"]).check(move |dir, _| {
+    let test = Test::new(["touch", "a"]).integrity().check(move |dir, _| {
         if let Some(queue) = queue.lock().unwrap().take() {
             let pool = move || queue.into_iter().for_each(|job| job());
             std::thread::Builder::new().spawn(pool).unwrap();
@@ -417,6 +417,7 @@ fn closures_that_want_a_private_network_take_turns() {
     require!(recorder());
     let test = Test::new(["touch", "a", "b", "c"])
         .jobs(4)
+        .integrity()
         .private_network();
     let is_running = AtomicBool::new(false);
     let test = test.check(move |dir, _| {
