@@ -1,12 +1,13 @@
 //! The step after `run.rs` has recorded a program: searches the recording for crashes after which
 //! the user's check fails, and explains them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use afterimage_disk::__private::{Fixes, suppressed_images};
+use afterimage_disk::disk::SimFs;
 use afterimage_disk::explain::{Options, Progress, resume_search};
-use afterimage_disk::recording::{Node, finished};
+use afterimage_disk::recording::finished;
 use afterimage_disk::shard::Shard;
 
 use crate::capture::notes::Note;
@@ -17,7 +18,7 @@ use crate::check::{
 use crate::later_saves::{LaterSaveTest, restart_beside_leftovers};
 use crate::limits::{self, MemoryWatch};
 use crate::omission::Omission;
-use crate::recording::Recording;
+use crate::recording::{Recording, prepare};
 use crate::recovery::crash_recoveries;
 use crate::report::{Found, TestReport, TestResult};
 use crate::resume::Resume;
@@ -110,7 +111,7 @@ pub fn search_from<'a>(
     second.is_complete &= explained.sound.len() < SOUND_MAX;
     let caveats = checker.oracle.caveats(&explained.findings)?;
     // A finding shows that the check can fail.
-    let empty = nothing_to_lose(recording, explore, checking);
+    let empty = nothing_to_lose(recording, &end, explore, checking)?;
     let blind_check = blind_check.or(empty.filter(|_| explained.findings.is_empty()));
     let blind_check = blind_check.filter(|_| !caveats.left_out.iter().any(sees_nothing));
     let omissions = (caveats.left_out.into_iter().chain(blind_check))
@@ -169,19 +170,28 @@ pub fn search_from<'a>(
     })
 }
 
-/// The gap, if an empty directory is a correct state at each crash.
+/// The gap, if no line promises the new data and no old file is at stake.
 fn nothing_to_lose(
     recording: &Recording,
+    end: &SimFs,
     explore: &Explore,
     checking: &Checking,
-) -> Option<Omission> {
+) -> Result<Option<Omission>, Trouble> {
     let has_own_gap = match checking.comparison {
         Some(ref comparison) => *comparison == Comparison::OldOrNew,
         None => matches!(explore.check, Check::Restart(_)),
     };
-    let has_no_files = recording.before.iter().all(|entry| entry.node == Node::Dir);
-    let is_silent = recording.printed().next().is_none();
-    (has_no_files && is_silent && !has_own_gap).then_some(Omission::NothingToLose)
+    if has_own_gap || recording.printed().next().is_some() {
+        return Ok(None);
+    }
+    let start = prepare(recording, explore.options.profile).map_err(Trouble::Play)?;
+    let at_end = BTreeMap::from_iter(
+        end.entries()
+            .into_iter()
+            .map(|entry| (entry.path, entry.kind)),
+    );
+    let keeps_all = (start.entries().iter()).all(|old| at_end.get(&old.path) == Some(&old.kind));
+    Ok(keeps_all.then_some(Omission::NothingToLose))
 }
 
 /// The `known` texts that no search has matched.

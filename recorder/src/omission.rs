@@ -44,7 +44,7 @@ pub(crate) enum Omission {
     )]
     NoCheck,
     #[error(
-        "whether any data survives: the program starts without files and prints no line, so it may lose \
+        "whether any data survives: the program changes no old file and prints no line, so it may lose \
          all that it saves. Print a line to standard output after each save. To test only consistency, \
          pass --integrity"
     )]

@@ -44,6 +44,8 @@ fn a_program_must_have_something_to_lose() {
     for check in ["--check ./whole", "--observe 'cat f; true'"] {
         assert_blind(&shell, check, &silent, "prints no line");
         assert_sees(&shell, &format!("{check} --integrity"), &silent);
+        let beside = format!("{check} --setup 'echo unrelated > config'");
+        assert_blind(&shell, &beside, &silent, "prints no line");
     }
     let old = "--setup 'echo version0 > f' --check 'grep -q version \"$1/f\"; exit $?; :'";
     assert_sees(&shell, old, &silent);
