@@ -90,7 +90,7 @@ fn a_check_finds_nothing_of_the_previous_one() {
 echo | tee "$1.log" "$1/new" >> "$1/path"; echo more >> "$1/path"; chmod +x "$2"
 "#;
     shell.script("check", check);
-    let options = format!("{QUICK} --jobs 1 --setup 'pwd -P > path' --check ./check");
+    let options = format!("{QUICK} --integrity --jobs 1 --setup 'pwd -P > path' --check ./check");
     let report = shell.test(&options, "touch a b", 0);
     assert_eq!(report["warnings"], json!([]));
 }
@@ -107,7 +107,8 @@ fn what_a_check_has_mounted_is_gone_in_the_next() {
     );
     let setup = "--setup 'mkdir d; cd d; touch $(seq 40)'";
     shell.run_expecting(&format!("afterimage record -o a.rec {setup} -- touch a"), 0);
-    let explore = format!("afterimage explore a.rec {QUICK} --jobs 1 --check ./check --json -");
+    let explore =
+        format!("afterimage explore a.rec {QUICK} --integrity --jobs 1 --check ./check --json -");
     let report = shell.json(&format!("unshare -Urm {explore} --no-sandbox"), 0);
     assert!(!notes(&report).contains("namespace"), "{report}");
 }

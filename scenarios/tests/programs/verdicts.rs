@@ -194,7 +194,7 @@ fn a_check_that_ignores_the_directory_is_blind() {
     // These open no file: one uses `stat`, and the other lists the directory.
     for check in [r#"test -s "$1/a" #"#, r#"ls "$1" #"#] {
         let report = shell.test(
-            &format!("--setup 'echo 0 > a' --check '{check}'"),
+            &format!("--integrity --setup 'echo 0 > a' --check '{check}'"),
             "touch b",
             0,
         );
