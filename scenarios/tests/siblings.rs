@@ -95,7 +95,7 @@ fn a_programs_test_has_a_junit_report() {
     // The first report is no input of the second test.
     for _ in 0..2 {
         shell.text(
-            "test --copy seeds --junit seeds/j.xml --check ls touch new",
+            "test --copy seeds --junit seeds/j.xml --integrity --check ls touch new",
             0,
         );
     }
