@@ -30,6 +30,7 @@ pub enum GapClass {
 pub enum GapKind {
     NoWorkload,
     UncheckedFaults,
+    UncheckedRestarts,
     NoDataOnDisk,
     SyncedOutside,
     UnfaultedData,
@@ -46,6 +47,7 @@ pub enum GapKind {
     UnflushedAssertions,
     UnevaluatedAlways,
     EndUnchecked,
+    EndUncheckedAfterRestart,
     FinallyPrevented,
     DivertedAssertions,
     UnprefixedCommand,
@@ -95,13 +97,15 @@ impl GapKind {
         const SAMPLED: Rule = Rule::Always(GapClass::Sampled);
         const FACT: Rule = Rule::Always(GapClass::Fact);
         const SERVES: &str = "let the clients ask that node; if it need not answer, set its `serves` to \"as-leader\" or \"never\"";
+        const KEEP_ASKING: &str = "keep asking the nodes and evaluating an `always` until the end, or check the data in a [final] or an `eventually_` command";
+        const SPARE_COMMANDS: &str = "move the test commands to a client, which no fault kills, or make the check an `eventually_` command";
         match self {
             NoWorkload => (CLOSABLE, "the file has no `model`, and no assertion that can fail was evaluated under a workload",
                 "add a `model` and an [[adapter]], a test template, a [final] that checks the data, or an `always` assertion beside a client that reaches the nodes, or in a node that keeps writing"),
-            UncheckedFaults => (CLOSABLE, "only assertions and test commands check the data, and none was evaluated on the nodes' data after a fault, or after a node's restart",
-                "keep asking the nodes and evaluating an `always` until the end, or check the data in a [final] or an `eventually_` command"),
-            NoDataOnDisk => (CLOSABLE, "the power cuts had no data to lose",
-                "store it in {data}, or leave `power-cut` out of `faults`"),
+            UncheckedFaults => (CLOSABLE, "only assertions and test commands check the data, and none was evaluated on the nodes' data after a fault", KEEP_ASKING),
+            UncheckedRestarts => (CLOSABLE, "only assertions and test commands check the data, and none was evaluated on the nodes' data after a node's restart", KEEP_ASKING),
+            NoDataOnDisk => (CLOSABLE, "the faults of the disks had no data to lose",
+                "store it in {data}, or leave `power-cut`, `io-error` and `full-disk` out of `faults`"),
             SyncedOutside => (BLIND, "a node syncs files in {}, outside its volumes, where no I/O error or full disk strikes and a sync takes no time",
                 "add that directory to the node's `data`, or keep those files in {data}"),
             UnfaultedData => (BLIND, "{} keeps data, but takes no faults",
@@ -127,8 +131,8 @@ impl GapKind {
                 "flush after each assertion"),
             UnevaluatedAlways => (Rule::BlindOrTested, "the `always` assertion `{}` was declared, but not evaluated",
                 "let the workload reach it, run more seeds, or make it an `always or unreachable`"),
-            EndUnchecked => (CLOSABLE, "no `eventually_` or `finally_` command of the template {} has checked the end of the run",
-                "move the test commands to a client, which no fault kills, or make the check an `eventually_` command"),
+            EndUnchecked => (CLOSABLE, "no `eventually_` or `finally_` command of the template {} has checked the end of the run", SPARE_COMMANDS),
+            EndUncheckedAfterRestart => (CLOSABLE, "no `eventually_` or `finally_` command of the template {} has checked the end of the run, after a node's restart", SPARE_COMMANDS),
             FinallyPrevented => (Rule::BlindUnlessClosed(FINALLY_RUNS),
                 "the `finally_` commands of the template {} could not run, because another command was killed",
                 "let each command end by itself on a client, or make the check an `eventually_` command"),
@@ -247,6 +251,22 @@ impl RunGaps {
         let gap = gap.into();
         self.open_if(is_open, gap.clone());
         self.close_if(!is_open, gap);
+    }
+
+    /// For a run in which a node has restarted. Only such a run can show a loss, so what it leaves unchecked is
+    /// a gap that no other kind of run closes.
+    pub(crate) fn note_restart(&mut self) {
+        for (gap, state) in self.0.clone() {
+            let kind = match gap.kind {
+                GapKind::UncheckedFaults => GapKind::UncheckedRestarts,
+                GapKind::EndUnchecked => GapKind::EndUncheckedAfterRestart,
+                _ => continue,
+            };
+            if state == GapState::Open {
+                self.0.remove(&gap);
+            }
+            self.0.insert(Gap { kind, ..gap }, state);
+        }
     }
 
     pub(crate) fn extend(&mut self, other: &RunGaps) {

@@ -54,6 +54,9 @@ impl ProgramRun {
         if let Some(composer) = &self.composer {
             gaps.extend(&composer.gaps);
         }
+        if self.first_restart_us().is_some() {
+            gaps.note_restart();
+        }
         if let Some(majority) = &self.majority {
             let is_unproven = !majority.is_tested && majority.unproven_outage().is_some();
             gaps.open_if(is_unproven, GapKind::UnprovenOutage);
@@ -174,16 +177,18 @@ impl ProgramRun {
 
     /// A loss shows only after a restart, if the run has one. `None` for a plan without steps.
     fn first_fault_to_check_us(&self) -> Option<u64> {
-        let restarts = self
-            .guests
-            .iter()
-            .filter_map(|guest| guest.first_restart_us);
         let first_ms = self.world.plan.steps.iter().map(|step| step.at_ms).min()?;
         Some(
-            restarts
-                .min()
+            self.first_restart_us()
                 .unwrap_or(self.readiness.ready_us + first_ms * 1000),
         )
+    }
+
+    fn first_restart_us(&self) -> Option<u64> {
+        self.guests
+            .iter()
+            .filter_map(|guest| guest.first_restart_us)
+            .min()
     }
 
     fn add_gaps_of_faults(&self, gaps: &mut RunGaps) {
