@@ -66,12 +66,23 @@ impl ProgramRun {
         gaps
     }
 
+    fn aims_at_disks(&self) -> bool {
+        self.world.plan.steps.iter().any(|step| {
+            matches!(
+                step.action,
+                Action::Fail { .. }
+                    | Action::Full { .. }
+                    | Action::Crash { .. }
+                    | Action::CrashOnAck { .. }
+            )
+        })
+    }
+
     fn add_gaps_of_data(&self, gaps: &mut RunGaps) {
-        let mut steps = self.world.plan.steps.iter();
-        let cuts_power = steps.any(|step| matches!(step.action, Action::Crash { .. }));
-        gaps.open_if(!self.has_written && cuts_power, GapKind::NoDataOnDisk);
+        let aims_at_disks = self.aims_at_disks();
+        gaps.open_if(!self.has_written && aims_at_disks, GapKind::NoDataOnDisk);
         gaps.close_if(self.has_written, GapKind::NoDataOnDisk);
-        gaps.open_if(!self.has_written && !cuts_power, GapKind::DiskUnused);
+        gaps.open_if(!self.has_written && !aims_at_disks, GapKind::DiskUnused);
         if !self.old_keys.is_empty() {
             let kind = match self.cluster.model {
                 Some(DataModel::ListAppend(level)) if level < Isolation::StrictSerializable => {
@@ -97,15 +108,7 @@ impl ProgramRun {
     /// Finds the data that the plan's faults could not reach.
     fn add_gaps_of_containers(&self, gaps: &mut RunGaps) {
         let steps = &self.world.plan.steps;
-        let aims_at_disks = steps.iter().any(|step| {
-            matches!(
-                step.action,
-                Action::Fail { .. }
-                    | Action::Full { .. }
-                    | Action::Crash { .. }
-                    | Action::CrashOnAck { .. }
-            )
-        });
+        let aims_at_disks = self.aims_at_disks();
         for (guest, command) in self.guests.iter().zip(&self.cluster.commands) {
             let synced = guest.machine.synced_dirs();
             if guest.role.is_node() && aims_at_disks {
