@@ -347,6 +347,12 @@ fn a_check_that_only_reads_a_log() {
         excused.failure.is_none() && excused.to_string().contains("`no_later_saves`"),
         "{excused}"
     );
+    let forgets = |_, acked: &[u8]| -> Outcome {
+        let mut log = Log::open(Variant::NoRepair)?;
+        verify(&log, acked)?;
+        Ok(log.put(9)?)
+    };
+    assert_vacuous(explore.run(write, forgets), "that is looked for");
     let saves = |variant| {
         move |_, acked: &[u8]| {
             Log::open(variant)?.put(9)?;

@@ -226,7 +226,7 @@ fn require_later_saves(under_test: &StoreUnderTest<'_>) -> Result<Option<&'stati
     match log_that_is_only_read(under_test)? {
         Some(log) => Err(vacuous(
             &format!(
-                "a crash can tear the end of {log}, and the {name} reads that log but saves nothing to it"
+                "a crash can tear the end of {log}, and the {name} reads that log but saves nothing to it that is looked for"
             ),
             "So it would not notice if the torn record spoils the next one. Use `run_with_recovery`, and let \
              the recovery save and acknowledge a record. If the store never saves after a crash, set \
@@ -262,10 +262,20 @@ fn log_that_is_only_read(under_test: &StoreUnderTest<'_>) -> Result<Option<Strin
             let mut paths = op.to.iter().chain([&op.path]);
             is_change(op) && op.kind != OpKind::SetLen && paths.any(|path| role(path) == role(log))
         };
+        // Only the next recovery, or this one's own reading, would miss a record that is lost.
+        let is_looked_for = |save: usize| {
+            let reads_back = |op: &OpRecord| op.kind == OpKind::Read && role(&op.path) == role(log);
+            recovery.acks.iter().any(|ack| ack.ops_before > save)
+                || recovery.ops[save..].iter().any(reads_back)
+        };
         // One that has a known failure there may end before its save.
         recovery.stop.is_none()
             && recovery.ops.iter().any(is_read)
-            && !recovery.ops.iter().any(is_save)
+            && !recovery
+                .ops
+                .iter()
+                .position(is_save)
+                .is_some_and(is_looked_for)
     }))
 }
 
