@@ -54,7 +54,9 @@ pub(super) struct State {
     pub rng: SimRng,
     pub stats: Stats,
     pub power_cuts: Vec<CrashReport>,
-    /// Whether the node or the test has looked at the files since the node's first crash.
+    /// The crashes before the node first changed its disk, if it has. Those had nothing to lose.
+    crashes_before_change: Option<u64>,
+    /// Whether the node or the test has looked at the files since a later crash.
     pub is_read_after_crash: bool,
     /// The profile if the configuration leaves it to the seed.
     random_profile: Profile,
@@ -104,6 +106,7 @@ impl Machine {
             rng,
             stats: Stats::default(),
             power_cuts: Vec::new(),
+            crashes_before_change: None,
             is_read_after_crash: false,
             random_profile,
             is_used: false,
@@ -331,6 +334,15 @@ impl Machine {
                 }
                 OpOutcome::Ok | OpOutcome::Refused(_) => {}
             }
+            // A crash point or an injected error stands in place of a change.
+            if op.kind.mutates()
+                && !is_sync(op.kind)
+                && !matches!(op.outcome, OpOutcome::Refused(_))
+            {
+                state
+                    .crashes_before_change
+                    .get_or_insert(state.stats.crashes());
+            }
             state.stats.operations += 1;
             DiskUse::count(op.kind);
             if matches!(op.kind, OpKind::Read | OpKind::List) {
@@ -392,7 +404,13 @@ impl Machine {
 
 impl State {
     pub fn note_read(&mut self) {
-        self.is_read_after_crash |= self.stats.has_crash();
+        self.is_read_after_crash |=
+            (self.crashes_before_change).is_some_and(|before| self.stats.crashes() > before);
+    }
+
+    /// Whether a fault has met a disk that the node changes.
+    pub fn is_struck(&self) -> bool {
+        self.crashes_before_change.is_some() && self.stats.has_fault()
     }
 
     pub fn is_current(&self, process: u64) -> bool {

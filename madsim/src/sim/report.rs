@@ -42,7 +42,11 @@ impl Stats {
     }
 
     pub(super) fn has_crash(&self) -> bool {
-        self.power_cuts + self.process_crashes > 0
+        self.crashes() > 0
+    }
+
+    pub(super) fn crashes(&self) -> u64 {
+        self.power_cuts + self.process_crashes
     }
 
     pub(super) fn plus(self, other: Stats) -> Stats {
@@ -94,7 +98,7 @@ pub struct Report {
     pub digest: u64,
     /// The faults that were armed or given a probability, and fired in no seed.
     pub(super) unfired: Vec<String>,
-    /// Whether a crash or a disk fault has met a node that uses its disk.
+    /// Whether a crash or a disk fault has met a node that writes to its disk.
     pub(super) has_struck: bool,
     /// Whether the disk of a node was read after its crash.
     pub(super) has_read_after_crash: bool,
@@ -127,7 +131,7 @@ impl fmt::Display for Report {
             if !self.has_struck {
                 write!(
                     f,
-                    "; not tested: a crash or a disk fault at a node that uses its disk ({why})"
+                    "; not tested: a crash or a disk fault at a node that writes to its disk ({why})"
                 )?;
             }
             if self.has_only_unread_crashes() {
@@ -265,9 +269,9 @@ pub enum Error {
         /// The reason in words, with the file's path.
         why: String,
     },
-    /// In no seed did a crash or a disk fault meet a node that uses its disk.
+    /// In no seed did a crash or a disk fault meet a node that writes to its disk.
     #[error(
-        "vacuous: in no seed did a crash or a disk fault meet a node that uses its disk, so no \
+        "vacuous: in no seed did a crash or a disk fault meet a node that writes to its disk, so no \
          missing sync could show. Kill such a node, or set `Test::disks(DiskConfig::faulty())` \
          (`Test::allow_unfired_faults` accepts a test without faults)"
     )]

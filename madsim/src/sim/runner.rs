@@ -362,9 +362,7 @@ impl Test {
         let is_over_time = elapsed >= limit && quiet_panic.is_none();
         result = quiet_panic.map_or(result, Err);
         let closed = Vec::from_iter(machines.iter().map(|machine| machine.close()));
-        let has_struck = closed
-            .iter()
-            .any(|node| node.operations > 0 && node.has_fault());
+        let has_struck = machines.iter().any(|machine| machine.state().is_struck());
         let has_read_after_crash = machines
             .iter()
             .any(|machine| machine.state().is_read_after_crash);
@@ -449,7 +447,7 @@ pub(super) struct Run {
     pub log: Log,
     elapsed: Duration,
     is_over_time: bool,
-    /// Whether a crash or a fault has met a node that uses its disk.
+    /// Whether a crash or a fault has met a node that writes to its disk.
     has_struck: bool,
     /// Whether the disk of a node was read after its crash.
     has_read_after_crash: bool,

@@ -210,7 +210,28 @@ fn a_test_that_reads_nothing_after_a_crash_is_blind() {
     );
 }
 
-const NO_FAULT: &str = "; not tested: a crash or a disk fault at a node that uses its disk";
+#[test]
+fn a_crash_of_a_node_that_has_written_nothing_is_blind() {
+    let crash = |writes_at: Option<u8>| async move {
+        let node = Node::new();
+        for boot in 0..2 {
+            if writes_at == Some(boot) {
+                node.run(fs::write("file", "x")).await.unwrap();
+            }
+            node.run(fs::try_exists("file")).await.unwrap();
+            if boot == 0 {
+                node.kill();
+                node.restart();
+            }
+        }
+    };
+    let test = Test::new().seeds(3);
+    assert_eq!(test.try_run(|| crash(None)), Err(Error::NoFault));
+    assert_eq!(test.try_run(|| crash(Some(1))), Err(Error::Unread));
+    test.run(|| crash(Some(0)));
+}
+
+const NO_FAULT: &str = "; not tested: a crash or a disk fault at a node that writes to its disk";
 
 /// Only seed 0 kills its node, and only there does the armed failure fire.
 async fn strikes_in_seed_0() {
