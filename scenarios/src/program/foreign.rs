@@ -38,7 +38,7 @@ fn require_own(file: &Path, commands: &[String]) -> Result<(), Error> {
     }
     let what = format!(
         "you did not make this recording on this machine, and a command may run code that it finds \
-         among the recorded files. --old-or-new and `replay --into` run nothing. If you trust the \
+         among the recorded files. `explore --old-or-new` and `replay --into` run nothing. If you trust the \
          recording, add --trust-recording, which runs on its files {}",
         commands.join(", and ")
     );

@@ -62,7 +62,7 @@ pub fn test(args: &TestArgs) -> Result<Status, Error> {
         },
     };
     // A checkpoint names its recording, which may be a stranger's.
-    if let Some(file) = saved.filter(|_| !is_old_or_new && !args.trust_recording) {
+    if let Some(file) = saved.filter(|_| !args.trust_recording) {
         foreign::require_own_for_resume(file, &args.checks)?;
     }
     let reporter = Reporter {

@@ -101,3 +101,20 @@ fn a_checkpoint_does_not_bring_in_a_strangers_files() {
     let trusted = test(&format!("{resume} --trust-recording"));
     shell.run_expecting(&format!("afterimage {trusted}"), 0);
 }
+
+/// That test restarts the program beside the leftovers of the recording.
+#[test]
+fn a_checkpoint_of_old_or_new_needs_trust_too() {
+    require!(recorder());
+    let shell = Shell::new();
+    shell.script("doc", "old\n");
+    let program = "sh -c 'echo new > t; sync t; mv t doc; sync .'";
+    let test = |more: &str| format!("test --copy doc --json - {more} -- {program}");
+    let stopped = shell.run(&format!("afterimage {}", test("--time 1ms")));
+    let report: serde_json::Value = serde_json::from_slice(&stopped.stdout).unwrap();
+    let resume = format!("--resume {}", report["resume_file"].as_str().unwrap());
+    shell.run_expecting("rm -r state", 0);
+    shell.refuses(&test(&resume), 2, "--trust-recording");
+    let trusted = test(&format!("{resume} --trust-recording"));
+    shell.run_expecting(&format!("afterimage {trusted}"), 0);
+}
