@@ -194,7 +194,7 @@ pub(crate) enum Omission {
     // Saves after a crash.
     #[error(
         "saving after a kill that leaves {0}: the recording does not keep the contents of a temporary \
-         file that is private or large"
+         file over 4 KiB"
     )]
     UnknownTempFiles(String),
     #[error("saving after some crashes: the search was stopped")]

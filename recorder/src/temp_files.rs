@@ -8,8 +8,10 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
 use std::fs::{self, Metadata, Permissions};
 use std::io;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -34,8 +36,8 @@ use crate::tracee::changes::Change;
 
 /// A lock names its holder in no more bytes than this.
 const LOCK_LEN_MAX: u64 = 256;
-/// The recording keeps no longer text of another file.
-const TEXT_LEN_MAX: u64 = 4096;
+/// The recording keeps the bytes of no longer file.
+const KEPT_LEN_MAX: u64 = 4096;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct TempFile {
@@ -46,8 +48,8 @@ pub(crate) struct TempFile {
     mode: u32,
     uid: u32,
     gid: u32,
-    /// The text of a file, or the target of a link.
-    content: String,
+    /// The bytes of a file, or the target of a link. `None` for a file that is too large.
+    content: Option<Vec<u8>>,
 }
 
 /// The entry is there after each of the events `from..to`, counted from 0.
@@ -128,17 +130,19 @@ impl Tracker {
         let is_lock_file = lasting.is_some();
         let (content, lifetime) = if let Some(content) = lasting {
             (
-                content,
+                Some(content.into_bytes()),
                 Some(Lifetime {
                     from: creation.at,
                     to,
                 }),
             )
-        } else if let Some(text) = self.public_text(path, status) {
-            (text, until(to))
+        } else if let Some(bytes) = kept_bytes(path, status) {
+            (Some(bytes), until(to))
         } else {
-            let created = until(creation.at.max(1)).filter(|_| creation.begins_empty);
-            (String::new(), created)
+            (
+                None,
+                until(creation.at.max(1)).filter(|_| creation.begins_empty),
+            )
         };
         let file = TempFile {
             path: path.to_owned(),
@@ -156,25 +160,15 @@ impl Tracker {
         (self.removed).insert(path.to_owned(), History { file, lifetimes });
     }
 
-    /// `None` for a file that is kept from other users, since it may hold a secret.
-    fn public_text(&self, path: &Path, status: &Metadata) -> Option<String> {
-        const OTHERS_READ: u32 = 0o004;
-        const OTHERS_ENTER: u32 = 0o001;
-        let dirs = path.ancestors().skip(1);
-        let mut dirs = dirs.take_while(|dir| Some(*dir) != self.tmpdir.as_deref());
-        let is_open = |dir: &Path| {
-            dir.metadata()
-                .is_ok_and(|status| status.mode() & OTHERS_ENTER != 0)
-        };
-        let is_public = status.mode() & OTHERS_READ != 0 && dirs.all(is_open);
-        (is_public && status.len() <= TEXT_LEN_MAX).then(|| fs::read_to_string(path).ok())?
-    }
-
     /// A path that is not UTF-8 has none.
     pub fn notes(&self) -> impl Iterator<Item = String> {
         let histories = self.removed.values().flat_map(serde_json::to_string);
         histories.map(|history| format!("{}{history}", Note::TempFile))
     }
+}
+
+fn kept_bytes(path: &Path, status: &Metadata) -> Option<Vec<u8>> {
+    (status.len() <= KEPT_LEN_MAX).then(|| fs::read(path).ok())?
 }
 
 /// `None` for a file with bytes that is no lock: those may have changed during its life.
@@ -226,7 +220,13 @@ struct Candidate {
 /// The gap if no kill can leave some of the temporary files as they were.
 pub(crate) fn unknown_files(recording: &Recording) -> Option<Omission> {
     let all = candidates(recording).into_iter();
-    let unknown = all.filter(|candidate| candidate.lifetimes.is_empty());
+    let unknown = all.filter(|candidate| {
+        candidate.lifetimes.is_empty()
+            || candidate
+                .file
+                .as_ref()
+                .is_some_and(|file| file.content.is_none())
+    });
     let roles = BTreeSet::from_iter(unknown.map(|candidate| role(&candidate.name)));
     (!roles.is_empty()).then(|| Omission::UnknownTempFiles(named(roles.iter())))
 }
@@ -387,11 +387,12 @@ impl TempFile {
     fn create(&self, path: &Path) -> io::Result<()> {
         fs::create_dir_all(path.parent().unwrap_or(path))?;
         let kind = FileType::from_raw_mode(self.mode);
+        let content = self.content.as_deref().unwrap_or_default();
         match kind {
             FileType::Directory => fs::create_dir(path)?,
-            FileType::Symlink => symlink(&self.content, path)?,
+            FileType::Symlink => symlink(OsStr::from_bytes(content), path)?,
             FileType::Fifo | FileType::Socket => mknodat(CWD, path, kind, Mode::RUSR, 0)?,
-            _ => io::Write::write_all(&mut fs::File::create_new(path)?, self.content.as_bytes())?,
+            _ => io::Write::write_all(&mut fs::File::create_new(path)?, content)?,
         }
         if is_root() {
             lchown(path, Some(self.uid), Some(self.gid))?;

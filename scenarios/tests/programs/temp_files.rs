@@ -193,10 +193,15 @@ fn a_temporary_file_with_contents_is_put_back_or_named() {
     let publish = "echo step > $lock.$$; mv $lock.$$ $lock";
     let resumes = format!("grep -qs step $lock && {RUNNING}; {publish}");
     assert_no_restart(&test(OBSERVE, &resumes, "rm $lock", 1), "$TMPDIR/app");
-    // A private file is put back as it was created.
-    let exclusive = format!("umask 077; (set -C; echo secret > $lock) || {RUNNING}");
+    let private = format!("umask 077; {resumes}");
+    assert_no_restart(&test(OBSERVE, &private, "rm $lock", 1), "$TMPDIR/app");
+    let binary = format!("umask 077; [ ! -s $lock ] || {RUNNING}; printf \\\\377 > $lock");
+    assert_no_restart(&test(OBSERVE, &binary, "rm $lock", 1), "$TMPDIR/app");
+    // A large file is put back as it was created.
+    let large = "printf %5000s > $lock";
+    let exclusive = format!("(set -C; {large}) || {RUNNING}");
     assert_no_restart(&test(OBSERVE, &exclusive, "rm $lock", 1), "$TMPDIR/app");
-    let report = test(OBSERVE, &format!("umask 077; {publish}"), "rm $lock", 0);
+    let report = test(OBSERVE, large, "rm $lock", 0);
     let left_out = report["coverage"]["left_out"].to_string();
     assert!(left_out.contains("$TMPDIR/app"), "{report}");
 }
