@@ -68,6 +68,12 @@ pub(crate) enum Omission {
          only zeros. Make the check verify their contents, or pass --integrity"
     )]
     IgnoresContents,
+    #[error(
+        "whether any data survives: the program prints no line, and the check passes even if the files that it \
+         has saved are missing. Make the check require the old data or the new, print a line to standard \
+         output after each save, or pass --integrity"
+    )]
+    IgnoresAbsence,
 
     #[error(
         "saving after a crash tears the end of {}: the check never writes there, so it can't show that the \
@@ -342,7 +348,7 @@ impl Omission {
         match self {
             // These hide only the loss of acknowledged data, which `--integrity` permits.
             LateOutput | NoCheck | NothingToLose | IgnoresAcknowledgements | ShowsNoChange | ShowsNoLoss
-            | UnshownSave(_) | ShowsNoContents | IgnoresContents | NoLaterSave | CheckNeverSaves(_)
+            | UnshownSave(_) | ShowsNoContents | IgnoresContents | IgnoresAbsence | NoLaterSave | CheckNeverSaves(_)
             | PrintsEarly | SavesAfterLastLine | SavesAfterLine | IgnoresLines
             | IgnoresLaterAcknowledgements => {
                 tests_durability.then_some(GapClass::Blind)

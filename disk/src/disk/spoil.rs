@@ -43,6 +43,11 @@ impl Spoiled {
         }))
     }
 
+    /// The disk without those files.
+    pub fn removed(&self) -> &SimFs {
+        &self.removed
+    }
+
     /// Whether the check verifies the contents of these files. `None` if they `may_be_unrelated` to the data,
     /// and the check does not need them.
     pub fn are_verified<E>(

@@ -5,6 +5,7 @@
 
 use afterimage_disk::__private::{Spoiled, saves_only_names};
 use afterimage_disk::disk::{Kind, Profile, SimFs};
+use afterimage_disk::recording::finished;
 
 use super::Trouble;
 use super::executor::Executor;
@@ -25,7 +26,7 @@ pub(super) fn ignored_lines(
 ) -> Result<Option<Omission>, Trouble> {
     let lines = Vec::from_iter(recording.printed());
     if lines.is_empty() {
-        return Ok(None);
+        return ignored_absence(executor, recording);
     }
     // Without a crash, all profiles show the same files.
     let disk = prepare(recording, Profile::EXT4_ORDERED).map_err(Trouble::Play)?;
@@ -64,6 +65,21 @@ pub(super) fn ignored_lines(
         }
     }
     Ok(gap)
+}
+
+/// The gap, if the check of a program without lines accepts that both the old and the new files are gone.
+fn ignored_absence(
+    executor: &Executor<'_>,
+    recording: &Recording,
+) -> Result<Option<Omission>, Trouble> {
+    let start = prepare(recording, Profile::EXT4_ORDERED).map_err(Trouble::Play)?;
+    let end = finished(recording, Profile::EXT4_ORDERED).map_err(Trouble::Play)?;
+    let saved = Spoiled::of(&start.entries(), &end, &tmpdir::visible_entries(&end));
+    let Some(saved) = saved.map_err(Trouble::Play)? else {
+        return Ok(None);
+    };
+    let is_accepted = executor.accepts(saved.removed(), /* acknowledged */ 0)?;
+    Ok(is_accepted.then_some(Omission::IgnoresAbsence))
 }
 
 fn is_closing(line: &str) -> bool {

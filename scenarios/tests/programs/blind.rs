@@ -47,6 +47,8 @@ fn a_program_must_have_something_to_lose() {
         let beside = format!("{check} --setup 'echo unrelated > config'");
         assert_blind(&shell, &beside, &silent, "prints no line");
     }
+    let lenient = "--setup 'echo version0 > f' --check ./whole";
+    assert_blind(&shell, lenient, &silent, "are missing");
     let old = "--setup 'echo version0 > f' --check 'grep -q version \"$1/f\"; exit $?; :'";
     assert_sees(&shell, old, &silent);
 }
@@ -435,7 +437,7 @@ fn the_check_of_a_silent_program_must_notice_damage() {
     require!(recorder());
     let shell = Shell::new();
     shell.script("program", &format!("#!/bin/sh\n{SAVE}\nsave 1\n"));
-    shell.script("reads", "#!/bin/sh\ncat $1/f; exit 0\n");
+    shell.script("reads", "#!/bin/sh\ncat $1/f\n");
     shell.script("verifies", "#!/bin/sh\ngrep -qx '[01]' $1/f\n");
     let with = |check: &str| format!("--setup 'echo 0 > f' --check {check}");
     assert_blind(&shell, &with("./reads"), "./program", "only zeros");
