@@ -98,7 +98,7 @@ pub mod __private {
         target_os = "linux",
         any(target_arch = "x86_64", target_arch = "aarch64")
     ))]
-    pub use crate::real_io::calls::{ForkGuard, guard_forks};
+    pub use crate::real_io::calls::{CopyGuard, Entrance};
     pub use crate::real_io::{RealIoGuard, without_real_changes};
     pub use crate::recording::backed::verify_bytes;
     pub use crate::recording::details::remove_prints;

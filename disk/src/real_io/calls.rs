@@ -1,22 +1,23 @@
 //! The system calls that change a real file or reach another program, and the rules for them.
 
-use std::os::fd::AsFd;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::{io, thread};
 
 use afterimage_syscalls::changes::{Change, HiddenPath, changes, keeps_nothing, read_real_link};
 use afterimage_syscalls::contacts::{self, Contacts, Denial};
 use afterimage_syscalls::filter::{CONTACTS, HIDING, OLD_CHANGES, OPENS, OUTSIDE_CHANGES};
-use afterimage_syscalls::privileges::give_up_the_machine;
-use afterimage_syscalls::seccomp::{Only, guarding_filter, listen_to_calls, native};
-use afterimage_syscalls::{Call, Caller, handover, serve};
+use afterimage_syscalls::seccomp::{Only, guarding_filter, native};
+use afterimage_syscalls::{Call, Caller};
 use libc::{c_long, sock_filter};
 
 use super::RealIoError;
 use crate::interposer::{INTERPOSER, Interposer, PathFilter};
 
+mod copies;
+
 pub use afterimage_syscalls::Watcher;
+pub use copies::{CopyGuard, Entrance};
 
 pub const IS_SUPPORTED: bool = true;
 
@@ -36,6 +37,9 @@ pub fn refuse_changes<T: Send>(
     watcher: &Watcher,
     work: impl FnOnce() -> T + Send,
 ) -> Result<T, RealIoError> {
+    if copies::is_in_guarded_copy() {
+        return Ok(work());
+    }
     let rules = Arc::new(Rules::of_this_thread());
     let own_rules = rules.clone();
     let answer = move |caller: &Caller, call| own_rules.answer(caller, call);
@@ -43,40 +47,6 @@ pub fn refuse_changes<T: Send>(
         .watch(&held_calls(), answer, work)
         .map_err(unprotected)?;
     rules.take_refusal().map_or(Ok(result), Err)
-}
-
-/// Guards the processes that the calling thread forks from now on. A [`ForkGuard`] must be at the other
-/// end of `socket`.
-pub fn guard_forks(socket: impl AsFd) -> Result<(), RealIoError> {
-    give_up_the_machine().map_err(unprotected)?;
-    let listener = listen_to_calls(&held_calls()).map_err(unprotected)?;
-    let sent = handover::send(socket, std::process::id().into(), listener);
-    sent.map_err(RealIoError::Unprotected)
-}
-
-/// Answers the calls of another process's forks. That process itself is not restricted.
-pub struct ForkGuard(Arc<Rules>);
-
-impl ForkGuard {
-    /// Waits for the call of [`guard_forks`]. A thread then serves until the last of the processes has ended.
-    pub fn accept(socket: impl AsFd) -> io::Result<Self> {
-        let (parent, listener) = handover::await_file(socket)?;
-        let rules = Arc::new(Rules::of_this_thread());
-        let own_rules = rules.clone();
-        let answer = move |caller: &Caller, call| {
-            let as_own_thread = format!("/proc/{parent}/task/{}", caller.thread);
-            let mut is_parent = false;
-            own_rules.unobserved(&mut || is_parent = Path::new(&as_own_thread).exists());
-            (!is_parent).then(|| own_rules.answer(caller, call))?
-        };
-        thread::Builder::new().spawn(move || serve(&listener, None, &answer))?;
-        Ok(ForkGuard(rules))
-    }
-
-    /// The first refusal since the last call.
-    pub fn take_refusal(&self) -> Option<RealIoError> {
-        self.0.take_refusal()
-    }
 }
 
 fn unprotected(error: io::Error) -> RealIoError {

@@ -52,8 +52,7 @@ pub(super) fn on_simulated_disk<T: Send>(
     under_test: &StoreUnderTest<'_>,
     work: impl FnOnce() -> T + Send,
 ) -> Result<T, Failure> {
-    // A scheduled closure has a process of its own, in which the test's earlier lines run again and may
-    // change real files. Its launcher guards it.
+    // A scheduled closure has a process of its own, which its launcher guards.
     if under_test.explore.allow_real_io || under_test.store.is_scheduled() {
         return Ok(work());
     }

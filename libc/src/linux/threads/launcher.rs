@@ -13,7 +13,7 @@ use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 use std::{env, thread};
 
 use afterimage_disk::__private::{
-    ForkGuard, Launch, Launched, Launcher, Report, Schedule, StopKind, Tracing,
+    CopyGuard, Entrance, Launch, Launched, Launcher, Report, Schedule, StopKind, Tracing,
 };
 use afterimage_disk::fs::Fs;
 use afterimage_disk::lines::safe_for_logs;
@@ -36,6 +36,8 @@ const SHORT_PATIENCE_MS: u64 = 300;
 /// With rseq, glibc learns the real CPU without a call. With fewer arenas, a thread of the store could
 /// share one with the scheduler.
 const TUNABLES: &str = "glibc.pthread.rseq=0:glibc.malloc.arena_max=1024";
+
+const REMEDY: &str = "Exempt a file with `Mount::allow_real`, or all with `Explore::allow_real_io`";
 
 thread_local! {
     /// The test's own thread simulates the disk. Each run is charged with its CPU time since this reading.
@@ -60,7 +62,7 @@ struct Template {
     child: Child,
     socket: UnixStream,
     output: File,
-    guard: Option<ForkGuard>,
+    guard: Option<CopyGuard>,
 }
 
 impl Templates {
@@ -193,7 +195,7 @@ impl Launcher for Templates {
         let mut template = self.take();
         let served = self.serve(template.channel(), launch, fs, report);
         let output = template.take_output();
-        let refusal = template.guard.as_ref().and_then(ForkGuard::take_refusal);
+        let refusal = template.guard.as_ref().and_then(CopyGuard::take_refusal);
         lock(&self.idle).push_back(template);
         self.returned.notify_one();
         if launch.wants_output {
@@ -214,9 +216,7 @@ impl Launcher for Templates {
         }
         // Whatever the store does after a refused call says nothing about its data.
         if let Some(refusal) = refusal {
-            let remedy =
-                "Exempt a file with `Mount::allow_real`, or all with `Explore::allow_real_io`";
-            launched.error = Some(format!("not simulated: {refusal}. {remedy}"));
+            launched.error = Some(format!("not simulated: {refusal}. {REMEDY}"));
             launched.error_kind = StopKind::Failure;
         }
         launched
@@ -247,24 +247,23 @@ impl Launcher for Templates {
 impl Template {
     /// Also returns whether it has random addresses, and in which modules it counts atomics.
     fn start(test: &str, history: &History) -> (Template, bool, Vec<Module>) {
-        let spawned = Template::spawn(test);
+        let spawned = Template::spawn(test, history.is_guarded);
         let mut template = spawned.unwrap_or_else(|it| panic!("the test can't start itself: {it}"));
         let channel = template.channel();
         let sent = channel.send(history, &Stack::EMPTY, &[]).and_then(|()| {
             for (patch, code) in &*PATCHES {
                 channel.send(&Some(patch), &Stack::EMPTY, code)?;
             }
-            channel.send(&None::<()>, &Stack::EMPTY, &[])?;
-            let guard = history
-                .is_guarded
-                .then(|| ForkGuard::accept(&template.socket));
-            template.guard = guard.transpose()?;
-            Ok(())
+            channel.send(&None::<()>, &Stack::EMPTY, &[])
         });
-        match sent
-            .and_then(|()| channel.receive_frame())
-            .map(|it| it.message)
-        {
+        let answer = sent.and_then(|()| channel.receive_frame());
+        if let Some(refusal) = template.guard.as_ref().and_then(CopyGuard::begin_forks) {
+            panic!(
+                "`schedule_threads` runs the earlier lines of the test {test:?} again, and there {refusal}. \
+                 They may create temporary files. {REMEDY}"
+            );
+        }
+        match answer.map(|frame| frame.message) {
             Ok(Message::Ready {
                 has_random_addresses,
                 patched,
@@ -277,7 +276,7 @@ impl Template {
         }
     }
 
-    fn spawn(test: &str) -> io::Result<Template> {
+    fn spawn(test: &str, is_guarded: bool) -> io::Result<Template> {
         let ((socket, theirs), output) = (UnixStream::pair()?, memory_file(c"afterimage-output")?);
         let mut command = Command::new(env::current_exe()?);
         match test {
@@ -300,19 +299,23 @@ impl Template {
         command
             .stdout(output.try_clone()?)
             .stderr(output.try_clone()?);
-        // SAFETY: these are plain system calls. The template reports whether they had an effect.
+        let guarded = is_guarded.then(|| CopyGuard::new(&mut command)).transpose();
+        let remedy = "If the store keeps no data in real files, set `Explore::allow_real_io`";
+        let guarded = guarded.map_err(|why| io::Error::other(format!("{why}. {remedy}")))?;
+        let (guard, entrance) = guarded.unzip();
+        // SAFETY: these are plain system calls. The template reports whether `personality` had an effect.
         unsafe {
-            command.pre_exec(|| {
+            command.pre_exec(move || {
                 let present = libc::personality(0xFFFF_FFFF);
                 libc::personality((present | libc::ADDR_NO_RANDOMIZE) as libc::c_ulong);
-                Ok(())
+                entrance.as_ref().map_or(Ok(()), Entrance::enter)
             });
         }
         Ok(Template {
             child: command.spawn()?,
             socket,
             output,
-            guard: None,
+            guard,
         })
     }
 

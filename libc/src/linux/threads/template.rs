@@ -7,7 +7,7 @@ use std::panic::{self, Location};
 use std::sync::LazyLock;
 use std::{env, fs, io, thread};
 
-use afterimage_disk::__private::{SavedResult, guard_forks};
+use afterimage_disk::__private::SavedResult;
 use afterimage_disk::explore::ExploredSchedules;
 use libc::*;
 use serde::{Deserialize, Serialize};
@@ -28,7 +28,7 @@ pub(super) struct History {
     pub earlier: VecDeque<SavedResult>,
     /// Where the test has called the present one.
     pub place: String,
-    /// Whether its forks are kept from real files.
+    /// Whether it is kept from real files.
     pub is_guarded: bool,
 }
 
@@ -46,7 +46,7 @@ pub(super) fn is_this_process() -> bool {
 
 /// Returns only for an earlier exploration than the template's own.
 pub(super) fn reach(place: &Location, program: &Program) -> ExploredSchedules {
-    let (earlier, is_guarded) = HISTORY.with_borrow_mut(|history| {
+    let earlier = HISTORY.with_borrow_mut(|history| {
         let history = history.get_or_insert_with(|| {
             let frame = CHANNEL.receive_frame();
             frame.expect("the test has ended").message
@@ -56,12 +56,12 @@ pub(super) fn reach(place: &Location, program: &Program) -> ExploredSchedules {
             earlier.is_some() || *wanted == place.to_string(),
             "run again, the test comes to the exploration at {place} instead of that at {wanted}"
         );
-        (earlier, history.is_guarded)
+        earlier
     });
     if let Some(saved) = earlier {
         return saved.into();
     }
-    if let Err(error) = prepare(is_guarded) {
+    if let Err(error) = prepare() {
         panic!("threads can't be scheduled: {error}");
     }
     // The heap must be the same at each fork, so this loop does not allocate.
@@ -83,7 +83,7 @@ pub(super) fn reach(place: &Location, program: &Program) -> ExploredSchedules {
     panic::resume_unwind(Box::new("the exploration has ended"))
 }
 
-fn prepare(is_guarded: bool) -> io::Result<()> {
+fn prepare() -> io::Result<()> {
     let mut patches = Vec::new();
     while let Frame {
         message: Some(patch),
@@ -116,10 +116,6 @@ fn prepare(is_guarded: bool) -> io::Result<()> {
     panics::watch();
     watchdog::install()?;
     let patched = atomics::install(patches)?;
-    if is_guarded {
-        let remedy = "If the store keeps no data in real files, set `Explore::allow_real_io`";
-        guard_forks(io::stdin()).map_err(|why| io::Error::other(format!("{why}. {remedy}")))?;
-    }
     kernel::install()?;
     // SAFETY: this value only asks.
     let has_random_addresses = unsafe { personality(0xFFFF_FFFF) } & ADDR_NO_RANDOMIZE == 0;
