@@ -196,6 +196,12 @@ fn a_write_that_passes_no_hook_is_refused_unless_it_is_allowed() {
 fn a_scheduled_closure_changes_no_real_file_past_the_mount() {
     let mount = mount("/sim");
     let real = tempfile::NamedTempFile::new().unwrap();
+    // A copy of the test repeats this one below its own guard.
+    let plain = Explore::new().depth(1).integrity(true);
+    let read = |_, _: &[u8]| Ok(fs::read_dir("/sim").map(drop)?);
+    plain
+        .run(|_, _| Ok(fs::write("/sim/a", "x")?), read)
+        .assert();
     let explore = |explore: Explore| {
         let write = |_, _: &afterimage_disk::explore::Acks<u8>| {
             // No function of the mount sees this call.
@@ -219,4 +225,34 @@ fn a_scheduled_closure_changes_no_real_file_past_the_mount() {
         "{refused}"
     );
     assert!(explore(Explore::new().allow_real_io(true)).is_none());
+}
+
+#[test]
+#[cfg(target_arch = "x86_64")]
+fn the_earlier_lines_of_a_scheduled_test_change_only_their_own_temporary_files() {
+    let shared = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("earlier-lines");
+    // Only the copies have this variable, and they must find the file as the test has left it.
+    let is_copy = std::env::var_os("AFTERIMAGE_TEMPLATE_OF").is_some();
+    let _refused = fs::write(&shared, if is_copy { "copy" } else { "test" });
+    let own = tempfile::tempdir().unwrap();
+    fs::write(own.path().join("settings"), "x").unwrap();
+    let mount = mount("/sim");
+    let write = |_, _: &afterimage_disk::explore::Acks<u8>| Ok(fs::write("/sim/a", "x")?);
+    let read = |_, _: &[u8]| Ok(fs::read_dir("/sim").map(drop)?);
+    let explore = Explore::new().depth(1).integrity(true);
+    let scheduled = || {
+        mount
+            .schedule_threads(explore)
+            .schedules(1)
+            .run(write, read)
+    };
+    let refusal = std::panic::catch_unwind(std::panic::AssertUnwindSafe(scheduled)).map(drop);
+    if !is_copy {
+        let refusal = *refusal.unwrap_err().downcast::<String>().unwrap();
+        assert!(
+            refusal.contains("earlier lines") && refusal.contains("/earlier-lines"),
+            "{refusal}"
+        );
+        assert_eq!(fs::read(&shared).unwrap(), b"test");
+    }
 }

@@ -310,3 +310,32 @@ mod tests {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_run_with_a_restart_closes_what_such_a_run_has_left_open() {
+        use GapKind::*;
+        for (of_faults, of_restarts) in [
+            (UncheckedFaults, UncheckedRestarts),
+            (EndUnchecked, EndUncheckedAfterRestart),
+        ] {
+            let after_restart = |is_open| {
+                let mut gaps = RunGaps::default();
+                gaps.decide(is_open, of_faults);
+                gaps.note_restart();
+                Vec::from_iter(gaps.iter().map(|(gap, state)| (gap.kind, state)))
+            };
+            assert_eq!(after_restart(true), [(of_restarts, GapState::Open)]);
+            assert_eq!(
+                after_restart(false),
+                [
+                    (of_faults, GapState::Closed),
+                    (of_restarts, GapState::Closed)
+                ]
+            );
+        }
+    }
+}

@@ -147,7 +147,11 @@ fn power_cuts_prove_nothing_without_data() {
     // Only the last write is read, so nobody notices the loss.
     let file = cluster_file("register", 1, "never-reads").replacen("never-reads", "no-disk", 1)
         + "[final]\ncommand = 'BUG=last ./toy final read 10.0.0.1'";
-    for (fault, needs_disk) in [("kill", false), ("power-cut", true)] {
+    for (fault, needs_disk) in [
+        ("kill", false),
+        ("power-cut", true),
+        ("kill', 'io-error", true),
+    ] {
         shell.put("toy.toml", &format!("faults = ['{fault}']\n{file}"));
         let text = shell.prints(
             "cluster toy.toml --first-seed 0 --seeds 1",

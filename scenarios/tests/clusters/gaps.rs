@@ -243,7 +243,10 @@ fn only_a_check_that_hears_from_the_nodes_after_a_restart_counts() {
         "until nc n1 80; do sleep 0.1; done",
         super::assertions::always(true),
     );
-    let (too_early, no_workload) = ("none was evaluated on the nodes' data", "under a workload");
+    let (too_early, no_workload) = (
+        "none was evaluated on the nodes' data after a node's restart",
+        "under a workload",
+    );
     let client = "[[client]]";
     replays(
         client,
