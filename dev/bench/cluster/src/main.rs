@@ -12,6 +12,7 @@ mod cluster;
 #[path = "../../../../server/examples/kv/command.rs"]
 mod command;
 mod etcd;
+mod heavy;
 mod impatient;
 mod large;
 mod load;
@@ -68,9 +69,12 @@ struct Settings {
     /// Also offer those loads to a state machine of Afterimage that takes this long for a command; 0 skips that
     #[arg(long, value_name = "N", default_value = "20")]
     slow_ms: u64,
-    /// After this long, a caller of that state machine gives up
+    /// After this long, a caller of that state machine, or with such a value, gives up
     #[arg(long, value_name = "N", default_value = "1000", value_parser = value_parser!(u64).range(1..=10_000))]
     patience_ms: u64,
+    /// Also offer those loads to Afterimage with values of this size
+    #[arg(long, value_name = "N")]
+    value_kb: Option<usize>,
     /// Also measure a snapshot and a backup of Afterimage with this much state on each node
     #[arg(long, value_name = "N")]
     state_mb: Option<usize>,
@@ -158,6 +162,9 @@ async fn run(settings: &Settings) -> Result {
     drop(clusters);
     if settings.among.contains(&System::Afterimage) {
         impatient::run(settings).await?;
+    }
+    if let Some(value_kb) = settings.value_kb {
+        heavy::run(value_kb, settings).await?;
     }
     if let Some(state_mb) = settings.state_mb {
         large::run(state_mb, settings).await?;
