@@ -1,7 +1,7 @@
 //! The system calls that change a real file or reach another program, and the rules for them.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use afterimage_syscalls::changes::{Change, HiddenPath, changes, keeps_nothing, read_real_link};
