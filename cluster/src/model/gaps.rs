@@ -309,11 +309,6 @@ mod tests {
             assert_eq!(kind.remedy().is_some(), classes.contains(&Blind));
         }
     }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
 
     #[test]
     fn only_a_run_with_a_restart_closes_what_such_a_run_has_left_open() {
