@@ -312,7 +312,8 @@ mod tests {
 
     #[test]
     fn only_a_run_with_a_restart_closes_what_such_a_run_has_left_open() {
-        use GapKind::*;
+        use super::GapKind::*;
+        use super::{GapState, RunGaps};
         for (of_faults, of_restarts) in [
             (UncheckedFaults, UncheckedRestarts),
             (EndUnchecked, EndUncheckedAfterRestart),
