@@ -112,7 +112,11 @@ fn a_log_that_appends_after_a_torn_tail_is_found_by_opening_it_again() {
             Ok(())
         },
     );
-    opens_once.assert();
+    let what = opens_once
+        .failure
+        .expect("nothing reads the new record")
+        .what;
+    assert!(what.starts_with("vacuous: "), "{what}");
     let failure = explore(forgets).failure.expect("the torn tail stays");
     assert_eq!(failure.what, "9: put Some(9), found None");
 }

@@ -14,7 +14,7 @@ use super::{verify, workload};
 
 /// A correct store, which calls `also` in its workload.
 fn explore(explore: Explore, also: impl Fn() + Sync) -> Explored {
-    explore.depth(1).run(
+    explore.depth(1).no_later_saves(true).run(
         |_, acks| {
             also();
             workload(Variant::Correct, acks)

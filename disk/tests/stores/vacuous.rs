@@ -68,7 +68,7 @@ fn a_store_with_some_files_on_the_real_disk() {
             .insert(std::fs::read_to_string(dir.path().join("7"))?.parse()?);
         verify(&log, acked)
     };
-    let explore = Explore::new().depth(1);
+    let explore = Explore::new().depth(1).no_later_saves(true);
     let cause = "tries to change the real file";
     assert_vacuous(explore.run(write, check), cause);
     let recovery = |fs, acked: &[u8], _: &Acks<u8>| check(fs, acked);
@@ -87,7 +87,7 @@ fn a_recovery_passes_no_damage_on_to_a_real_file() {
     std::fs::write(&real, "real").unwrap();
     let opened = std::fs::File::options().write(true).open(&real).unwrap();
     let explore = |salvage: &(dyn Fn() -> std::io::Result<()> + Sync)| {
-        Explore::new().depth(1).run(
+        Explore::new().depth(1).no_later_saves(true).run(
             |_, acks| workload(Variant::Correct, acks),
             |_, acked| {
                 // Only after a crash halfway, on another thread, and whatever the result.
@@ -108,13 +108,17 @@ fn a_recovery_passes_no_damage_on_to_a_real_file() {
 #[test]
 fn a_recovery_with_faults_must_tell_a_wrong_answer_from_an_error() {
     let explore = |wrong_answer: fn() -> Outcome| {
-        Explore::new().io_faults(true).depth(2).run_with_recovery(
-            |_, acks| workload(Variant::Correct, acks),
-            |_, acked, _| {
-                let log = Log::open(Variant::Correct).map_err(|_| own_error())?;
-                verify(&log, acked).or_else(|_| wrong_answer())
-            },
-        )
+        Explore::new()
+            .io_faults(true)
+            .depth(2)
+            .no_later_saves(true)
+            .run_with_recovery(
+                |_, acks| workload(Variant::Correct, acks),
+                |_, acked, _| {
+                    let log = Log::open(Variant::Correct).map_err(|_| own_error())?;
+                    verify(&log, acked).or_else(|_| wrong_answer())
+                },
+            )
     };
     assert_vacuous(explore(|| Err("lost".into())), "Return `Inconsistent`");
     assert_vacuous(explore(|| panic!("lost")), "Return `Inconsistent`");
@@ -132,17 +136,21 @@ const ASSERTIONS: [fn() -> Outcome; 2] = [|| Err("7 is lost".into()), || panic!(
 
 /// The workload reads each put back before it acknowledges it, so no recovery looks for a lost one.
 fn explore_reading_back(variant: Variant, wrong_answer: fn() -> Outcome) -> Explored {
-    Explore::new().io_faults(true).depth(1).run(
-        |_, acks| {
-            Log::open(variant)?.put(7)?;
-            if !Log::open(variant)?.keys.contains(&7) {
-                return wrong_answer();
-            }
-            acks.ack(7);
-            Ok(())
-        },
-        |_, acked| verify(&Log::open(variant)?, acked),
-    )
+    Explore::new()
+        .io_faults(true)
+        .depth(1)
+        .no_later_saves(true)
+        .run(
+            |_, acks| {
+                Log::open(variant)?.put(7)?;
+                if !Log::open(variant)?.keys.contains(&7) {
+                    return wrong_answer();
+                }
+                acks.ack(7);
+                Ok(())
+            },
+            |_, acked| verify(&Log::open(variant)?, acked),
+        )
 }
 
 #[test]
@@ -195,7 +203,7 @@ fn a_recovery_s_assertion_is_no_report_of_a_fault_even_without_durability() {
 #[test]
 fn each_run_that_a_fault_excuses_is_counted() {
     let explore = |explore: Explore, report: fn(io::Error) -> Outcome| {
-        explore.depth(1).run(
+        explore.depth(1).no_later_saves(true).run(
             |_, acks| match Log::open(Variant::Correct).and_then(|mut log| log.put(1)) {
                 Ok(()) => {
                     acks.ack(1);
@@ -280,7 +288,7 @@ fn a_check_that_ignores_the_acknowledgements() {
 #[test]
 fn a_check_of_only_the_first_acknowledgement() {
     let explore = |checked_max: usize| {
-        Explore::new().depth(1).run(
+        Explore::new().depth(1).no_later_saves(true).run(
             |_, acks| workload(Variant::Correct, acks),
             |_, acked| {
                 verify(
