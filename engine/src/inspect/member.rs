@@ -155,7 +155,7 @@ impl Inspector {
     ///
     /// # Errors
     ///
-    /// [`Error::Misuse`] if the file `member` is missing; [`Error::Io`].
+    /// [`Error::Misuse`] if the file `member` is missing, or the member has never joined a cluster; [`Error::Io`].
     pub fn mark_restored(&self) -> Result<()> {
         let (mut file, memory) = self.read_member()?.ok_or(Error::Misuse(
             "it has no file `member` to mark. If other members have the cluster's data, start this one on an empty directory, as one that joins",
@@ -164,6 +164,12 @@ impl Inspector {
         let Some(mut memory) = memory else {
             return Ok(());
         };
+        // A server could still be founded on it, which would replace the marked file.
+        if memory.is_blank() {
+            return Err(Error::Misuse(
+                "it is a copy from before its member joined a cluster, and has nothing to restore. Start the member on an empty directory",
+            ));
+        }
         memory.mark_restored();
         run_now(file.write(&self.dir, &memory))
     }

@@ -84,6 +84,19 @@ fn a_mark_takes_back_an_old_consent_and_needs_the_file_member() {
 }
 
 #[test]
+fn a_copy_from_before_the_member_joined_can_not_be_marked() {
+    let mut cluster = closed_after_a_write();
+    fs::remove_dir_all(cluster.path(2)).unwrap();
+    cluster.open(2).unwrap();
+    cluster.ticks(20);
+    let refusal = inspect(&cluster.close(2)).mark_restored().unwrap_err();
+    assert!(
+        refusal.to_string().contains("nothing to restore"),
+        "{refusal}"
+    );
+}
+
+#[test]
 fn founders_that_restart_before_their_first_election_have_no_doubt() {
     let mut cluster = Cluster::new(3);
     for id in 1..=3 {
