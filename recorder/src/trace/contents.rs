@@ -48,7 +48,8 @@ fn next_difference(
     let content = tree.content(node).map_err(os_error)?;
     while from < content.len() {
         let mut data = content.next_data(from).unwrap_or(content.len());
-        if data >= from + PAGE {
+        // A short hole before data is compared along with that data. One at the end has none.
+        if data >= content.len().min(from + PAGE) {
             data = match seek(file, SeekFrom::Data(from)) {
                 Ok(real) => data.min(real),
                 Err(rustix::io::Errno::NXIO) => data,

@@ -288,6 +288,19 @@ fn a_traced_program_behaves_as_usual_and_its_recording_gives_its_files() {
 }
 
 #[test]
+fn a_traced_store_into_a_short_hole_at_the_end_is_recorded() {
+    require!(ptrace());
+    for (len, at) in [(8, 2), (4000, 3999), ((64 << 10) + 8, 64 << 10)] {
+        let steps = vec![
+            Step::SetLen(0, len),
+            Step::Store(0, 0, 1),
+            Step::Store(0, at, 45),
+        ];
+        check_traced(steps, /* has_filter */ true).unwrap();
+    }
+}
+
+#[test]
 fn a_mount_behaves_like_a_real_directory() {
     require!(fuse());
     let config = ProptestConfig {
