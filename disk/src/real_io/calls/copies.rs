@@ -51,8 +51,12 @@ impl Entrance {
 }
 
 impl CopyGuard {
-    /// A thread serves until the last of the processes has ended.
-    pub fn new(command: &mut Command) -> Result<(Self, Entrance), RealIoError> {
+    /// A thread serves until the last of the processes has ended. `None` if the guard of another copy
+    /// covers this process, and so all that it starts.
+    pub fn for_command(command: &mut Command) -> Result<Option<(Self, Entrance)>, RealIoError> {
+        if is_in_guarded_copy() {
+            return Ok(None);
+        }
         can_listen().map_err(unprotected)?;
         let (ours, socket) = UnixStream::pair().map_err(RealIoError::Unprotected)?;
         let mut earlier_lines = Rules::of_this_thread();
@@ -76,7 +80,7 @@ impl CopyGuard {
         served.map_err(RealIoError::Unprotected)?;
         command.env(MARK, "1");
         let filter = held_calls();
-        Ok((CopyGuard(phases), Entrance { filter, socket }))
+        Ok(Some((CopyGuard(phases), Entrance { filter, socket })))
     }
 
     /// Ends the earlier lines, and returns their first refusal.

@@ -299,7 +299,11 @@ impl Template {
         command
             .stdout(output.try_clone()?)
             .stderr(output.try_clone()?);
-        let guarded = is_guarded.then(|| CopyGuard::new(&mut command)).transpose();
+        let guarded = if is_guarded {
+            CopyGuard::for_command(&mut command)
+        } else {
+            Ok(None)
+        };
         let remedy = "If the store keeps no data in real files, set `Explore::allow_real_io`";
         let guarded = guarded.map_err(|why| io::Error::other(format!("{why}. {remedy}")))?;
         let (guard, entrance) = guarded.unzip();
