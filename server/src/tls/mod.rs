@@ -25,8 +25,8 @@ use crate::{Error, NodeId, lock};
 
 /// The certificates of one server or client, for TLS 1.3. Clones share them.
 ///
-/// Any certificate that the authority has signed may act as a client, which includes changing the
-/// members unless [`Config::operators_only`](crate::Config::operators_only) is set. To act as node 3
+/// Any certificate that the authority has signed may act as a client. Changing the members needs
+/// an operator's: see [`Config::operators_only`](crate::Config::operators_only). To act as node 3
 /// of cluster `shop`, it must have the DNS name `node-3.shop`, and be valid for both server and
 /// client authentication.
 #[derive(Clone)]
