@@ -64,6 +64,11 @@ pub(crate) enum Omission {
     )]
     IgnoresLaterAcknowledgements,
     #[error(
+        "the data of the line {0}, and of each like it: the check passes without their files. Make it verify \
+         that data. If the lines stand for none, print them to standard error"
+    )]
+    IgnoresKind(String),
+    #[error(
         "whether any data survives: the check passes even if the files that the program has saved have \
          only zeros. Make the check verify their contents, or pass --integrity"
     )]
@@ -348,7 +353,7 @@ impl Omission {
         match self {
             // These hide only the loss of acknowledged data, which `--integrity` permits.
             LateOutput | NoCheck | NothingToLose | IgnoresAcknowledgements | ShowsNoChange | ShowsNoLoss
-            | UnshownSave(_) | ShowsNoContents | IgnoresContents | IgnoresAbsence | NoLaterSave | CheckNeverSaves(_)
+            | UnshownSave(_) | ShowsNoContents | IgnoresContents | IgnoresKind(_) | IgnoresAbsence | NoLaterSave | CheckNeverSaves(_)
             | PrintsEarly | SavesAfterLastLine | SavesAfterLine | IgnoresLines
             | IgnoresLaterAcknowledgements => {
                 tests_durability.then_some(GapClass::Blind)

@@ -75,6 +75,7 @@ mod state;
 mod text;
 mod tree;
 mod trigger;
+pub(crate) mod unverified;
 mod volumes;
 mod write_back;
 

@@ -345,6 +345,33 @@ fn a_workload_that_announces_and_deletes_is_not_vacuous() {
 }
 
 #[test]
+fn a_check_of_only_one_kind_of_acknowledgement() {
+    let write = |_, acks: &Acks<&str>| -> Outcome {
+        for name in ["user1", "order1", "user2", "order2"] {
+            fs::write("new", name)?;
+            fs::File::open("new")?.sync_all()?;
+            fs::rename("new", name)?;
+            fs::File::open(".")?.sync_all()?;
+            acks.ack(name);
+        }
+        Ok(())
+    };
+    let explore = |prefix: &str| {
+        Explore::new().depth(1).run(write, |_, acked| {
+            fs::read_dir(".")?;
+            for name in acked.iter().filter(|name| name.starts_with(prefix)) {
+                if fs::read(name)? != name.as_bytes() {
+                    return Err("it is damaged".into());
+                }
+            }
+            Ok(())
+        })
+    };
+    assert_vacuous(explore("user"), "order1");
+    explore("").assert();
+}
+
+#[test]
 fn a_check_that_only_reads_a_log() {
     let explore = Explore::new().depth(1);
     let write = |_, acks: &Acks<u8>| workload(Variant::NoRepair, acks);

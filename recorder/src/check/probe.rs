@@ -3,13 +3,15 @@
 //! A check that works rejects the initial files once a save is acknowledged, and the files of that
 //! first save once another is. It also rejects files that are spoiled. Several lines are tried, because the program may delete what it has saved.
 
-use afterimage_disk::__private::{Spoiled, saves_only_names};
+use afterimage_disk::__private::{
+    SAVES_MAX, Spoiled, changed_paths, ignored_kind, kind_of, saves_only_names,
+};
 use afterimage_disk::disk::{Kind, Profile, SimFs};
 use afterimage_disk::recording::finished;
 
 use super::Trouble;
 use super::executor::Executor;
-use super::observe::kind_of;
+use super::observe::first_word;
 use crate::omission::Omission;
 use crate::recording::{Player, Recording, prepare};
 use crate::tmpdir;
@@ -61,10 +63,47 @@ pub(super) fn ignored_lines(
                     gap = Some(Omission::IgnoresLaterAcknowledgements);
                 }
             }
-            (Some(_), false) => return Ok(None),
+            (Some(_), false) => return ignored_kind_of_line(executor, recording),
         }
     }
     Ok(gap)
+}
+
+/// The gap, if the check verifies some lines, but ignores another kind that reads like them.
+fn ignored_kind_of_line(
+    executor: &Executor<'_>,
+    recording: &Recording,
+) -> Result<Option<Omission>, Trouble> {
+    let lines = Vec::from_iter(recording.printed().take(SAVES_MAX));
+    if lines.iter().all(|line| kind_of(line) == kind_of(lines[0])) {
+        return Ok(None);
+    }
+    let disk = prepare(recording, Profile::EXT4_ORDERED).map_err(Trouble::Play)?;
+    let mut disks = vec![disk.fork()];
+    let mut player = Player::new(recording, &disk).map_err(Trouble::Play)?;
+    for (index, event) in recording.events.iter().enumerate() {
+        if disks.len() > lines.len() {
+            break;
+        }
+        player.play_event(index).map_err(Trouble::Play)?;
+        disks.extend(event.op.is_print().then(|| disk.fork()));
+    }
+    let entries = Vec::from_iter(disks.iter().map(tmpdir::visible_entries));
+    let changes = entries
+        .array_windows()
+        .map(|[before, after]| changed_paths(before, after));
+    let saves = Vec::from_iter(lines.iter().copied().zip(changes));
+    // A line such as `snapshot 3` stands for no new data.
+    let reads_like_others = |line: &str| {
+        let mut others = lines.iter().filter(|other| kind_of(other) != kind_of(line));
+        others.any(|other| first_word(other) == first_word(line))
+    };
+    let ignored = ignored_kind(&saves, |index| {
+        Ok::<_, Trouble>(
+            reads_like_others(lines[index]) && executor.accepts(&disks[index], index + 1)?,
+        )
+    })?;
+    Ok(ignored.map(|index| Omission::IgnoresKind(quoted(lines[index]))))
 }
 
 /// The gap, if the check of a program without lines accepts that both the old and the new files are gone.

@@ -54,6 +54,27 @@ fn a_program_must_have_something_to_lose() {
 }
 
 #[test]
+fn a_check_must_verify_each_kind_of_line() {
+    require!(recorder());
+    let shell = Shell::new();
+    let program = |word: &str| {
+        let save = "save() { echo $2 > t; sync t; mv t $2; sync .; echo $1 $2; }";
+        format!("sh -c '{save}; for i in 1 2; do save saved user$i; save {word} order$i; done'")
+    };
+    let check = |kinds: &str| {
+        let each = format!("for name in $(grep -oE '({kinds})[0-9]' $2)");
+        shell.script(
+            "check",
+            &format!("#!/bin/sh\n{each}; do grep -qx $name $1/$name || exit; done\n"),
+        );
+        "--check ./check"
+    };
+    assert_blind(&shell, check("user"), &program("saved"), "saved order1");
+    assert_sees(&shell, check("user|order"), &program("saved"));
+    assert_sees(&shell, check("user"), &program("cached"));
+}
+
+#[test]
 fn a_check_must_read_its_directory() {
     require!(recorder());
     let shell = Shell::new();

@@ -8,6 +8,7 @@ use super::store::{Ack, Role, StopKind};
 use super::under_test::StoreUnderTest;
 use super::{Failure, coverage};
 use crate::disk::spoil::{Spoiled, saves_only_names};
+use crate::disk::unverified::{SAVES_MAX, changed_paths, ignored_kind};
 use crate::disk::{OpKind, OpOutcome, OpRecord, SimFs};
 use crate::explore::point::CrashKind;
 use crate::explore::search::Counts;
@@ -163,8 +164,44 @@ pub(super) fn after_pass(
              `Inconsistent` for a wrong answer.",
         ));
     }
+    require_each_kind(under_test, workload)?;
     require_contents(under_test, workload)?;
     require_later_saves(under_test)
+}
+
+fn require_each_kind(
+    under_test: &StoreUnderTest<'_>,
+    workload: &ProcessRun,
+) -> Result<(), Failure> {
+    let acks = &workload.acks[..workload.acks.len().min(SAVES_MAX)];
+    let at_ack = |ack: &Ack| {
+        let next = workload.ops[ack.ops_before..]
+            .iter()
+            .find(|op| op.kind.mutates());
+        workload
+            .point(next.map_or(u64::MAX, |op| op.n))
+            .crashed(&CrashKind::Kill)
+    };
+    let disks = Vec::from_iter(
+        [under_test.new_disk()]
+            .into_iter()
+            .chain(acks.iter().map(at_ack)),
+    );
+    let entries = Vec::from_iter(disks.iter().map(SimFs::entries));
+    let changes = entries
+        .array_windows()
+        .map(|[before, after]| changed_paths(before, after));
+    let saves = Vec::from_iter(acks.iter().map(|ack| &*ack.text).zip(changes));
+    let Ok(ignored) = ignored_kind(&saves, |index| {
+        Ok::<_, !>(process::check(under_test, &disks[index].fork(), acks[index].acked).is_ok())
+    });
+    ignored.map_or(Ok(()), |index| {
+        let (name, text) = (under_test.recovery_name(), &acks[index].text);
+        Err(vacuous(
+            &format!("the {name} passes without the files of the acknowledgement {text}, and of each like it"),
+            &format!("It has to look for their data too. If they stand for none, leave them out. {ONLY_CONSISTENCY}"),
+        ))
+    })
 }
 
 /// Fails if the recovery accepts zeros in the files: at the end, and at the first acknowledgements.

@@ -1,7 +1,9 @@
 //! Finds signs that the program prints a line before it has saved what the line stands for. The mark
 //! at such a line lacks that data, so no crash state is blamed for lacking it too.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+
+use afterimage_disk::__private::{changed_paths, kind_of};
 
 use super::diff::lines_added;
 use super::{Moment, Observer};
@@ -28,30 +30,29 @@ pub fn unshown_line<'a>(observer: &Observer<'a>) -> Option<&'a str> {
         Some((line, marks, is_idle))
     });
     let (mut idle, shown): (Vec<_>, Vec<_>) = observed.partition(|(.., is_idle)| *is_idle);
-    let first_word = |line: &str| kind_of(line.split_whitespace().next().unwrap_or_default());
     let words = BTreeSet::from_iter(shown.iter().map(|(line, ..)| first_word(line)));
     idle.retain(|(line, marks, _)| {
-        words.contains(&first_word(line)) && !changed_paths(marks).is_empty()
+        words.contains(&first_word(line)) && !changed_between(marks).is_empty()
     });
     let (first, ..) = idle.first()?;
     if idle.len() >= shown.len() {
         return Some(first);
     }
-    let shown_paths =
-        BTreeSet::from_iter(shown.iter().flat_map(|(_, marks, _)| changed_paths(marks)));
+    let shown_paths = BTreeSet::from_iter(
+        shown
+            .iter()
+            .flat_map(|(_, marks, _)| changed_between(marks)),
+    );
     let apart = idle
         .iter()
-        .find(|(_, marks, _)| changed_paths(marks).is_disjoint(&shown_paths));
+        .find(|(_, marks, _)| changed_between(marks).is_disjoint(&shown_paths));
     apart.map(|(line, ..)| *line)
 }
 
 /// The files that are new or different at the second of two marks.
-fn changed_paths(marks: &[Moment]) -> BTreeSet<String> {
-    let before = tmpdir::visible_entries(&marks[0].disk).into_iter();
-    let before = BTreeMap::from_iter(before.map(|entry| (entry.path, entry.kind)));
-    let after = tmpdir::visible_entries(&marks[1].disk).into_iter();
-    let changed = after.filter(|entry| before.get(&entry.path) != Some(&entry.kind));
-    changed.map(|entry| entry.path).collect()
+fn changed_between(marks: &[Moment]) -> BTreeSet<String> {
+    let [before, after] = [0, 1].map(|at| tmpdir::visible_entries(&marks[at].disk));
+    changed_paths(&before, &after)
 }
 
 /// The gap if the clean exit shows data that a kill at the last acknowledgement does not. Lines that
@@ -115,7 +116,7 @@ fn is_one_line_ahead(observer: &Observer<'_>) -> bool {
     })
 }
 
-/// Lines that differ only in their numbers are of one kind.
-pub fn kind_of(line: &str) -> String {
-    line.replace(char::is_numeric, "")
+/// Lines with the same first word read alike.
+pub fn first_word(line: &str) -> String {
+    kind_of(line.split_whitespace().next().unwrap_or_default())
 }
