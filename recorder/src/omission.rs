@@ -322,7 +322,7 @@ pub(crate) enum Omission {
     SkippedLine,
     #[error(
         "what some restarts after an I/O fault save: no run without a fault starts on the same data \
-         and saves the same, so --observe can't tell what is right; write a --check"
+         and saves the same, so no comparison can tell what is right; write a --check"
     )]
     RestartUnlike,
     #[error("some I/O faults: {0}")]

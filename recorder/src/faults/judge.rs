@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use afterimage_disk::explain::Crash;
+use afterimage_disk::explain::{Crash, Verdict};
 
 use super::baseline::Baseline;
 use super::blame::{Blame, Facts};
@@ -49,13 +49,21 @@ impl<'a> Judge<'a> {
         if run.first.timed_out {
             return Ok(self.ended_badly(run, &run.first, tally));
         }
-        let (mut all, saves) =
+        let (mut all, saves, is_old_or_new) =
             baseline.with_checker(&run.recording, Some(run), tally, |checks| {
                 let saves = match &self.restarts {
                     Some(it) => it.saves(&run.recording, run.restart.as_ref(), checks)?,
                     None => None,
                 };
-                Ok((scan(baseline, run, checks)?, saves))
+                // Old-or-new does not scan the restart, whose save may be a third version.
+                let is_old_or_new = match &run.restart {
+                    Some(restart) if !baseline.launcher.checks_restarts() => {
+                        let end = checks.moment(restart.events.end)?;
+                        !matches!(checks.verdict(&end, &end.disk)?, Verdict::Fail(_))
+                    }
+                    _ => false,
+                };
+                Ok((scan(baseline, run, checks)?, saves, is_old_or_new))
             })?;
         all.sort_by_key(|Rejected { facts, .. }| {
             (facts.is_in_restart, facts.loss, !facts.is_at_end)
@@ -76,7 +84,7 @@ impl<'a> Judge<'a> {
                 left_out.push(why);
             }
         }
-        let lost = self.lost_save(run, saves.as_ref(), tally)?;
+        let lost = self.lost_save(run, saves.as_ref(), is_old_or_new, tally)?;
         left_out.retain(|why| lost.is_none() || *why != Omission::RestartRejected);
         tally.left_out.extend(left_out);
         if lost.is_some() {
@@ -102,11 +110,13 @@ impl<'a> Judge<'a> {
         Ok(None)
     }
 
-    /// What the restart has failed to save, by comparison with runs without a fault.
+    /// What the restart has failed to save, by comparison with runs without a fault. `is_old_or_new`: that rule
+    /// is the check, and accepts what the restart has left.
     fn lost_save(
         &mut self,
         run: &FaultRun,
         saves: Option<&Saves>,
+        is_old_or_new: bool,
         tally: &mut Tally,
     ) -> Result<Option<Damage>, Stop> {
         let Baseline {
@@ -128,11 +138,9 @@ impl<'a> Judge<'a> {
             Saved::Alike => (),
             Saved::Unknown => {
                 tally.report.restarts_unchecked += 1;
-                // Old-or-new is complete without any claim about acknowledged data.
-                let gap = launcher
-                    .checks_restarts()
-                    .then_some(Omission::RestartUnlike);
-                tally.left_out.extend(gap);
+                tally
+                    .left_out
+                    .extend((!is_old_or_new).then_some(Omission::RestartUnlike));
             }
             Saved::Lost { says, .. } if self.suppresses(&says, tally) => (),
             Saved::Lost { at, says } => {

@@ -188,12 +188,17 @@ fn a_restart_that_only_differs_is_named_as_untested() {
         let shell = shell("cat log", &program);
         let (text, _) = test(&shell, &format!("{OBSERVE} --faults {fault}"), 3);
         assert_has(&text, &["Not tested (blind): what some restarts"]);
-        let (text, _) = test(&shell, &format!("--old-or-new --faults {fault}"), 0);
+        // Only the restart that saves nothing leaves a version that this rule knows.
+        let status = if program.contains("busy") { 0 } else { 3 };
+        let (text, _) = test(&shell, &format!("--old-or-new --faults {fault}"), status);
         assert_has(
             &text,
             &[&format!("Not tested: what a restart saves after {count}")],
         );
     }
+    let destroys = format!("[ ! -e t ] || {{ : > log; exit 1; }}; {REPLACE}");
+    let (text, _) = test(&shell("", &destroys), "--old-or-new --faults full", 3);
+    assert_has(&text, &["Not tested (blind): what some restarts"]);
     let (text, _) = test(&shell("", REPLACE), "--faults fsync --profile btrfs", 0);
     assert_has(
         &text,
