@@ -7,7 +7,7 @@ use afterimage_disk::__private::{
     SAVES_MAX, Spoiled, changed_paths, ignored_kind, kind_of, saves_only_names,
 };
 use afterimage_disk::disk::{Kind, Profile, SimFs};
-use afterimage_disk::recording::finished;
+use afterimage_disk::recording::{finished, quoted};
 
 use super::Trouble;
 use super::executor::Executor;
