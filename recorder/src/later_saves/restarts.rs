@@ -103,13 +103,16 @@ pub(crate) fn restart_beside_leftovers(
             Outcome::Works => continue,
             // The signal that cancels the search may have killed the program.
             _ if budget.is_cancelled() => Some(Omission::LaterSavesStopped),
-            Outcome::Fails(text) | Outcome::Skips(text) | Outcome::CannotRun(text)
+            Outcome::Stops(text)
+            | Outcome::Fails(text)
+            | Outcome::Skips(text)
+            | Outcome::CannotRun(text)
                 if is_known(&text) =>
             {
                 continue;
             }
             // An editor that stops with an error has kept the old file, which is all that this rule asks.
-            Outcome::Fails(message)
+            Outcome::Stops(message)
                 if is_old_or_new && leftover.is_draft && !leftover.has_lock() =>
             {
                 restarts
@@ -117,7 +120,7 @@ pub(crate) fn restart_beside_leftovers(
                     .push(Omission::RefusesDraft { names, message });
                 continue;
             }
-            Outcome::Fails(message) | Outcome::Skips(message) => {
+            Outcome::Stops(message) | Outcome::Fails(message) | Outcome::Skips(message) => {
                 Some(Omission::FailsBesideLeftovers { names, message })
             }
             Outcome::CannotRun(why) => leftover.untried(why),
@@ -260,7 +263,9 @@ fn saved_roles(
 #[derive(PartialEq)]
 enum Outcome {
     Works,
-    /// Only beside the leftover, with its error.
+    /// Only beside the leftover, it ends with this error, and has not touched a file that it saves.
+    Stops(String),
+    /// Only beside the leftover, it fails in another way.
     Fails(String),
     /// Only beside the leftover, it ends as usual and leaves out a save.
     Skips(String),
@@ -282,6 +287,8 @@ struct Restart {
     /// `None` if it ends like the recorded run.
     failure: Option<String>,
     has_timed_out: bool,
+    /// It has changed a saved file, or the sandbox has refused one of its calls.
+    may_have_harmed: bool,
     /// The roles of the files that it has created or changed.
     saved: BTreeSet<String>,
 }
@@ -290,7 +297,8 @@ impl Restart {
     /// The outcome, if this run has to change files of the `expected` roles.
     fn outcome(&self, expected: &BTreeSet<String>) -> Outcome {
         match (&self.failure, expected.difference(&self.saved).next()) {
-            (Some(how), _) => Outcome::Fails(how.clone()),
+            (Some(how), _) if self.may_have_harmed => Outcome::Fails(how.clone()),
+            (Some(how), _) => Outcome::Stops(how.clone()),
             (None, Some(role)) => {
                 Outcome::Skips(format!("it ends as usual, but does not save {role}"))
             }
@@ -335,10 +343,12 @@ impl Restarter<'_> {
         let end = restarted.run.end.as_ref();
         let is_usual = end.is_some_and(|end| *end == End::Exit(0) || *end == self.recording.end);
         let refusal = restarted.refusal.map(|refusal| format!("it {refusal}"));
+        let saved = BTreeSet::from_iter(restarted.changed.iter().map(|path| role(path)));
         Ok(Restart {
             has_timed_out: end == Some(&End::Stopped),
+            may_have_harmed: refusal.is_some() || !saved.is_disjoint(&self.saved),
             failure: refusal.or((!is_usual).then_some(restarted.run.ending)),
-            saved: restarted.changed.iter().map(|path| role(path)).collect(),
+            saved,
         })
     }
 }

@@ -184,6 +184,7 @@ fn an_editor_may_refuse_its_own_draft_but_not_skip_the_save() {
         "{report}"
     );
     test("--old-or-new", &begin("exit 0"), end, 3);
+    test("--old-or-new", &begin("{ : > log; exit 1; }"), end, 3);
     test(WITHOUT_OBSERVER[0], &begin(RUNNING), end, 3);
 }
 
