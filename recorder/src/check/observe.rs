@@ -31,7 +31,6 @@ use crate::recording::Recording;
 
 pub(super) use command::command;
 pub(super) use diff::lines_added;
-pub(super) use early::first_word;
 pub(super) use lines::Lines;
 pub(super) use oracle::Observing;
 pub(super) use output::{Output, Outputs};

@@ -11,7 +11,6 @@ use afterimage_disk::recording::{finished, quoted};
 
 use super::Trouble;
 use super::executor::Executor;
-use super::observe::first_word;
 use crate::omission::Omission;
 use crate::recording::{Player, Recording, prepare};
 use crate::tmpdir;
@@ -69,7 +68,7 @@ pub(super) fn ignored_lines(
     Ok(gap)
 }
 
-/// The gap, if the check verifies some lines, but ignores another kind that reads like them.
+/// The gap, if the check verifies some lines, but ignores another kind.
 fn ignored_kind_of_line(
     executor: &Executor<'_>,
     recording: &Recording,
@@ -93,16 +92,7 @@ fn ignored_kind_of_line(
         .array_windows()
         .map(|[before, after]| changed_paths(before, after));
     let saves = Vec::from_iter(lines.iter().copied().zip(changes));
-    // A line such as `snapshot 3` stands for no new data.
-    let reads_like_others = |line: &str| {
-        let mut others = lines.iter().filter(|other| kind_of(other) != kind_of(line));
-        others.any(|other| first_word(other) == first_word(line))
-    };
-    let ignored = ignored_kind(&saves, |index| {
-        Ok::<_, Trouble>(
-            reads_like_others(lines[index]) && executor.accepts(&disks[index], index + 1)?,
-        )
-    })?;
+    let ignored = ignored_kind(&saves, |index| executor.accepts(&disks[index], index + 1))?;
     Ok(ignored.map(|index| Omission::IgnoresKind(quoted(lines[index]))))
 }
 

@@ -71,7 +71,15 @@ fn a_check_must_verify_each_kind_of_line() {
     };
     assert_blind(&shell, check("user"), &program("saved"), "saved order1");
     assert_sees(&shell, check("user|order"), &program("saved"));
-    assert_sees(&shell, check("user"), &program("cached"));
+    assert_blind(&shell, check("user"), &program("stored"), "stored order1");
+    let observe = |files: &str| format!("--no-later-saves --observe 'cat {files}; true'");
+    assert_blind(
+        &shell,
+        &observe("user*"),
+        &program("stored"),
+        "stored order1",
+    );
+    assert_sees(&shell, &observe("user* order*"), &program("stored"));
 }
 
 #[test]

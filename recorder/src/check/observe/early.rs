@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use afterimage_disk::__private::{changed_paths, kind_of};
+use afterimage_disk::__private::{SAVES_MAX, changed_paths, ignored_kind, kind_of};
 
 use super::diff::lines_added;
 use super::{Moment, Observer};
@@ -18,6 +18,22 @@ pub fn idle_lines(observer: &Observer<'_>) -> usize {
         before.is_some() && before == pair[1].seen.get()
     };
     pairs.filter(is_idle).count()
+}
+
+/// The first line of a kind that has files of its own, and never adds to the observer's output.
+pub fn unshown_kind<'a>(observer: &Observer<'a>) -> Option<&'a str> {
+    let marks = &observer.marks;
+    let lines = observer
+        .recording
+        .printed()
+        .zip(marks.windows(2))
+        .take(SAVES_MAX);
+    let saves = Vec::from_iter(lines.map(|(line, marks)| (line, changed_between(marks))));
+    let Ok(ignored) = ignored_kind(&saves, |index| {
+        let before = marks[index].seen.get();
+        Ok::<_, !>(before.is_some() && before == marks[index + 1].seen.get())
+    });
+    Some(saves[ignored?].0)
 }
 
 /// The first line that reads like an acknowledgement and follows a change of files, but whose data the
@@ -117,6 +133,6 @@ fn is_one_line_ahead(observer: &Observer<'_>) -> bool {
 }
 
 /// Lines with the same first word read alike.
-pub fn first_word(line: &str) -> String {
+fn first_word(line: &str) -> String {
     kind_of(line.split_whitespace().next().unwrap_or_default())
 }

@@ -12,7 +12,7 @@ use afterimage_disk::explain::{CrashState, Finding};
 use afterimage_disk::recording::quoted;
 
 use super::diff::{closest_difference, difference, with_output};
-use super::early::{idle_lines, late_data, unshown_line};
+use super::early::{idle_lines, late_data, unshown_kind, unshown_line};
 use super::{Moment, Observation, Observer};
 use crate::check::executor::{Cache, Executor};
 use crate::check::oracle::{Attempt, Caveats, Halt, Oracle, unless_halted};
@@ -264,7 +264,7 @@ impl<'a> Observing<'a> {
         if all > 0 && self.is_constant.load(Ordering::Relaxed) {
             return Some(Omission::ShowsNoChange);
         }
-        if let Some(line) = unshown_line(&self.observer) {
+        if let Some(line) = unshown_line(&self.observer).or_else(|| unshown_kind(&self.observer)) {
             return Some(Omission::UnshownSave(quoted(line)));
         }
         let idle = idle_lines(&self.observer) as u64;
