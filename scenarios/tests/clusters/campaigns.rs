@@ -120,10 +120,13 @@ fn faults_that_miss_are_tolerated_only_beside_a_pass() {
         "cluster toy.toml --seeds 1",
         3,
         &[
-            "no node wrote to its data directory",
+            "the faults of the disks had no data to lose",
             "refused sockets of family 2, type 3",
         ],
     );
+    // The node now uses its disk, but only before the faults begin.
+    let writes_once = "['sh', '-c', 'echo > {data}/started; exec ./toy server']";
+    let file = file.replace(r#"["./toy", "server"]"#, writes_once);
     shell.put(
         "toy.toml",
         &format!("faults = ['io-error', 'clock']\n{file}"),
