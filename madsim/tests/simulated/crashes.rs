@@ -232,7 +232,7 @@ fn destructors_of_a_killed_node_do_not_reach_the_disk() {
             *self.1.lock().unwrap() = Some(self.0.create_new(Path::new("late")).is_ok());
         }
     }
-    Test::new().seeds(10).run(|| async {
+    Test::new().allow_unfired_faults().seeds(10).run(|| async {
         let (node, created) = (Node::new(), Arc::new(Mutex::new(None)));
         let guard = CreatesOnDrop(node.run(disk()).await, created.clone());
         node.spawn(async move {
