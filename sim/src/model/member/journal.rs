@@ -117,13 +117,20 @@ mod tests {
             Ok(())
         };
         let check = |fs: Arc<dyn Fs>, acked: &[usize]| {
-            let (_, found) = Journal::open(&fs, PATH)?;
+            let (mut journal, mut found) = Journal::open(&fs, PATH)?;
             let synced = acked.last().copied().unwrap_or(0);
-            if found.len() >= synced && records.starts_with(&found) {
-                Ok(())
-            } else {
-                Err(format!("{} records, {synced} were synced", found.len()).into())
+            let later = "later".to_owned();
+            let count = found.len();
+            found.retain(|record| *record != later);
+            if found.len() < synced || !records.starts_with(&found) {
+                return Err(format!("{} records, {synced} were synced", found.len()).into());
             }
+            journal.append(&later)?;
+            let (_, again) = Journal::open(&fs, PATH)?;
+            if again.len() != count + 1 || again.last() != Some(&later) {
+                return Err("a record after the crash is lost".into());
+            }
+            Ok(())
         };
         let explored = Explore::new().level(Level::All).run(write, check);
         explored.assert();
