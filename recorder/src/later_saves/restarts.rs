@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use afterimage_disk::disk::{Kind, SimFs};
-use afterimage_disk::recording::role;
+use afterimage_disk::recording::{Existing, Node, role};
 
 use super::leftovers::files_of;
 use crate::check::{Budget, Check, Checking, Comparison, Executor, Explore, LaterSaves, Trouble};
@@ -263,7 +263,7 @@ fn saved_roles(
 #[derive(PartialEq)]
 enum Outcome {
     Works,
-    /// Only beside the leftover, it ends with this error, and has not touched a file that it saves.
+    /// Only beside the leftover, it ends with this error, and has changed no old file.
     Stops(String),
     /// Only beside the leftover, it fails in another way.
     Fails(String),
@@ -287,7 +287,7 @@ struct Restart {
     /// `None` if it ends like the recorded run.
     failure: Option<String>,
     has_timed_out: bool,
-    /// It has changed a saved file, or the sandbox has refused one of its calls.
+    /// It has changed an old file, or the sandbox has refused one of its calls.
     may_have_harmed: bool,
     /// The roles of the files that it has created or changed.
     saved: BTreeSet<String>,
@@ -344,9 +344,11 @@ impl Restarter<'_> {
         let is_usual = end.is_some_and(|end| *end == End::Exit(0) || *end == self.recording.end);
         let refusal = restarted.refusal.map(|refusal| format!("it {refusal}"));
         let saved = BTreeSet::from_iter(restarted.changed.iter().map(|path| role(path)));
+        let is_changed =
+            |old: &Existing| old.node != Node::Dir && restarted.changed.contains(&old.path);
         Ok(Restart {
             has_timed_out: end == Some(&End::Stopped),
-            may_have_harmed: refusal.is_some() || !saved.is_disjoint(&self.saved),
+            may_have_harmed: refusal.is_some() || self.recording.before.iter().any(is_changed),
             failure: refusal.or((!is_usual).then_some(restarted.run.ending)),
             saved,
         })
