@@ -4,9 +4,10 @@
 //! a [`Machine`] that you write. Each has a directory of its own, in the engine's format
 //! (`docs/format.md`), with the engine's promises for crashes.
 //!
-//! **Damage** makes an open or a read fail, except in the last synced batch of the log. There it looks
-//! like a torn write, and is cut off. OpenRaft has no way to keep such a member from voting, nor one
-//! that starts on an empty directory, so either can cost an acknowledged entry.
+//! **Damage** makes an open or a read fail, also in the last record of the log. Remove such a member
+//! from the cluster, and add it again under a new ID: OpenRaft would let it vote on an empty
+//! directory. Only damage to a last record that has a whole sector of zeros looks like a torn
+//! write, and is cut off.
 //!
 //! **Versions.** This crate needs OpenRaft 0.10.2 or a later 0.10. The data on disk has a version of
 //! its encoding (see `payload`), separate from the engine's version. Data of a newer version is

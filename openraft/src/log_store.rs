@@ -124,7 +124,10 @@ impl<C: Config> LogStore<C> {
 
 /// Opens the store. Also returns the log id of its commit hint, which `save_committed` wrote.
 fn open(host: Host, dir: &Path, options: Options) -> io::Result<(Store, Option<LogId>)> {
-    let (store, report) = Store::open(host, dir, options).run().map_err(to_io)?;
+    // OpenRaft would let a member vote that has lost an acknowledged entry.
+    let (store, report) = Store::open_strict(host, dir, options)
+        .run()
+        .map_err(to_io)?;
     let committed = match store.term(report.commit_hint) {
         Ok(term) => to_log_id((report.commit_hint, term)),
         // The hint is older than the last purge: the state machine has these entries.

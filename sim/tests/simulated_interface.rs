@@ -54,8 +54,8 @@ fn blocks(text: &str, head: &str) -> String {
 
 #[test]
 fn each_public_call_of_a_store_and_a_node_is_made() {
-    // These only return a field, or hand on to a call that is made.
-    let trivial = "dir hinter preparer into_machine leader machine";
+    // These only return a field, or hand on to a call that is made. The simulation of OpenRaft makes the last one.
+    let trivial = "dir hinter preparer into_machine leader machine open_strict";
     let engine = source("engine/src");
     let methods =
         blocks(&engine, "impl Store {") + &blocks(&engine, "impl<S: StateMachine> Node<S> {");

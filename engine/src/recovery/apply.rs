@@ -64,7 +64,8 @@ pub(super) async fn apply(
             trimmed_to_bytes: None,
         })
     });
-    let shared = Shared::new(host, files, options, state, lock);
+    let mut shared = Shared::new(host, files, options, state, lock);
+    shared.tears_visibly |= notes.is_strict;
 
     // Recovery never uses unfinished files, so they can be removed before anything is synced.
     let is_unfinished = |name: &&String| name.ends_with(".tmp");

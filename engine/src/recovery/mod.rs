@@ -65,11 +65,13 @@ use crate::sometimes::sometimes;
 pub(crate) const LOCK: &str = "LOCK";
 
 /// See [`crate::store::Store::open`]. With a `role`, damage is salvaged: see `member.rs`.
+/// Without one, `is_strict` is for [`crate::store::Store::open_strict`].
 pub(crate) async fn open(
     host: Host,
     path: &Path,
     options: Options,
     role: Option<Role>,
+    is_strict: bool,
 ) -> Result<(Shared, Report)> {
     host.env.observe(Event::Begin(Phase::Recovery));
     let dir = Dir::new(host.fs.clone(), path);
@@ -84,6 +86,7 @@ pub(crate) async fn open(
     } else {
         member::refuse_if_in_doubt(&dir, &names).await?;
         let mut notes = Notes::new(host.env.clone());
+        notes.is_strict = is_strict;
         let found = find(&host, &files, names, options.accept_bad_slot, &mut notes).await?;
         (found, notes, None)
     };
@@ -361,7 +364,7 @@ async fn find_end(linked: Linked, snapshot_end: Index, notes: &mut Notes) -> Res
         Ending::Clean => notes.say(format!("{name}: ends cleanly at {}", end.index.prev())),
         // A member's peers can make up for a damaged record, but only if they are told.
         Ending::Torn
-            if notes.is_member
+            if (notes.is_member || notes.is_strict)
                 && !is_unwritten_in(&last.file, end.offset, records.len, last.header.nonce)
                     .await? =>
         {

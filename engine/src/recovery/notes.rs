@@ -18,7 +18,9 @@ pub(crate) struct Notes {
     pub report: Report,
     /// The store is opened for a node that repairs itself.
     pub is_member: bool,
-    /// Such a node has written a segment.
+    /// A plain store that refuses a damaged last record.
+    pub is_strict: bool,
+    /// A node that repairs itself has written a segment.
     pub has_member_segments: bool,
 }
 

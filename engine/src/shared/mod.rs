@@ -39,6 +39,8 @@ pub(crate) struct Shared {
     pub log_id: u64,
     /// It belongs to a node that repairs itself, and has a `State::member`.
     pub is_member: bool,
+    /// It appends so that a torn record can be told from a damaged one: see `log/torn.rs`.
+    pub tears_visibly: bool,
     pub state: Mutex<State>,
     /// Notified when the store is poisoned, no matter which task failed.
     pub watcher: Mutex<Option<Weak<dyn Watcher>>>,
@@ -61,6 +63,7 @@ impl Shared {
             options,
             log_id: state.hard_state_file.current.log_id,
             is_member: state.member.is_some(),
+            tears_visibly: state.member.is_some(),
             state: Mutex::new(state),
             watcher: Mutex::new(None),
             _lock: lock,

@@ -25,7 +25,8 @@ impl Store {
         options: Options,
         role: Option<recovery::Role>,
     ) -> Result<(Store, Report)> {
-        let (shared, report) = recovery::open(host, dir, options, role).await?;
+        let (shared, report) =
+            recovery::open(host, dir, options, role, /* is_strict */ false).await?;
         let shared = Arc::new(shared);
         Ok((Store { shared }, report))
     }

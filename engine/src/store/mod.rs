@@ -92,6 +92,26 @@ impl Store {
         Job::new(async move { Store::open_as(host, &dir, options, None).await })
     }
 
+    /// Like [`Store::open`], for a caller that can't act on [`Report::ambiguous_tail`]. It fails with
+    /// [`Error::Corrupt`] if the last record is damaged rather than torn. Damage to a record that has a
+    /// whole sector of zeros still looks like a tear.
+    ///
+    /// Open the directory only in this way: a plain store's torn record may look like damage.
+    pub fn open_strict(host: Host, dir: &Path, options: Options) -> Job<Result<(Store, Report)>> {
+        let dir = dir.to_owned();
+        Job::new(async move {
+            let opened =
+                crate::recovery::open(host, &dir, options, None, /* is_strict */ true);
+            let (shared, report) = opened.await?;
+            Ok((
+                Store {
+                    shared: Arc::new(shared),
+                },
+                report,
+            ))
+        })
+    }
+
     /// Submits a batch. It is visible to readers at once, and durable once [`Store::persisted`]
     /// reaches the ticket.
     ///

@@ -316,7 +316,7 @@ async fn append(shared: &Shared, active: Active, group: &mut Group) -> Result<()
     let (segment, start) = (active.segment, active.end);
     let all_synced = shared.state().unsynced.is_empty();
     let entries = &group.entries;
-    if shared.is_member && rule!(MembersAppendIntoAllocatedSpace) {
+    if shared.tears_visibly && rule!(MembersAppendIntoAllocatedSpace) {
         // After a crash a file that grows may show stale data, which can't be told from damage.
         let (allocated, end) = (segment.bytes(), start.offset + bytes_on_disk(entries));
         if end > allocated {
@@ -328,7 +328,7 @@ async fn append(shared: &Shared, active: Active, group: &mut Group) -> Result<()
     let mut frames = Frames {
         seed: Seed::new(segment.header.nonce),
         masks: segment.masks,
-        needs_whole_sectors: shared.is_member,
+        needs_whole_sectors: shared.tears_visibly,
         floor: group.floor,
         end: start,
         marks: Vec::with_capacity(entries.len()),

@@ -6,6 +6,7 @@ mod callbacks;
 mod cases;
 mod committed;
 mod crash;
+mod damage;
 mod failed_sync;
 mod findings;
 mod full_disk;
