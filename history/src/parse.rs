@@ -97,6 +97,7 @@ pub struct Reader {
     /// What the numbers in the entries stand for.
     pub(super) numbers: Numbers,
     pub nemesis_entries: usize,
+    pub first_nemesis_entry: Option<usize>,
 }
 
 #[derive(Clone, Copy)]
@@ -150,6 +151,7 @@ impl Reader {
             values: Spellings::default(),
             numbers,
             nemesis_entries: 0,
+            first_nemesis_entry: None,
         }
     }
 
@@ -189,6 +191,7 @@ impl Reader {
         let done = outcome(&event)?;
         if self.is_fault(&process, &event, done) {
             self.nemesis_entries += 1;
+            self.first_nemesis_entry.get_or_insert(line);
             return Ok(());
         }
         match done {

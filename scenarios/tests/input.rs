@@ -224,6 +224,22 @@ fn a_history_is_blind_unless_each_written_key_is_read_afterwards() {
 }
 
 #[test]
+fn a_history_is_blind_unless_a_read_follows_its_first_fault() {
+    let shell = Shell::new();
+    let operation = |f: &str| {
+        let entry = |kind| format!("{{:process 0, :type {kind}, :f {f}, :value 1}}\n");
+        entry(":invoke") + &entry(":ok")
+    };
+    let (write, read) = (operation(":write"), operation(":read"));
+    let kill = "{:process :nemesis, :type :info, :f :kill}\n";
+    shell.put("in", &format!("{write}{read}{kill}"));
+    let output = shell.text("check in --model register", 3);
+    assert!(output.contains("first fault"), "{output}");
+    shell.put("in", &format!("{write}{kill}{read}"));
+    shell.text("check in --model register", 0);
+}
+
+#[test]
 fn check_follows_jepsen_unless_told_otherwise() {
     let shell = Shell::new();
     shell.put(

@@ -21,6 +21,8 @@ pub struct HistoryFile {
     pub unit: Unit,
     /// Entries of Jepsen's fault injector. They are not operations.
     pub nemesis_entries: usize,
+    /// The position of the first of those.
+    pub first_nemesis_entry: Option<usize>,
     /// Lines of a log that hold other messages than operations.
     pub other_lines: usize,
 }
@@ -119,6 +121,7 @@ impl HistoryFile {
         let position = entries.feed(|position, entry| reader.entry(position, entry))?;
         Ok(HistoryFile {
             nemesis_entries: reader.nemesis_entries,
+            first_nemesis_entry: reader.first_nemesis_entry,
             history: reader.finish(position),
             unit,
             other_lines,

@@ -63,7 +63,7 @@ pub fn check(args: &CheckArgs) -> Result<Status, Error> {
     };
 
     let operations = history.operations.len() as u64;
-    let unread = UnreadWrites::of_operations(&history.operations, args.strict_cas);
+    let unread = UnreadWrites::of_file(&input, args.strict_cas);
     let gap = unread.gap().filter(|_| failure.is_none());
     let conclusive = !gap.as_ref().is_some_and(Gap::is_blind);
     let verdict = match failure {

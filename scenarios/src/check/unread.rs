@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use afterimage_disk::__private::safe_line;
 use afterimage_disk::numbers::{grouped, plural};
 use afterimage_history::__private::ReadBack;
-use afterimage_history::{Call, Done, Operation};
+use afterimage_history::{Call, Done, HistoryFile};
 
 use super::gap::Gap;
 
@@ -18,6 +18,8 @@ pub struct UnreadWrites<'a> {
     missing: Vec<Option<&'a str>>,
     /// For each key with an acknowledged write, whether a read has followed any.
     keys: BTreeMap<Option<&'a str>, bool>,
+    /// The history has faults, and no read has begun and succeeded since the first.
+    are_faults_unread: bool,
 }
 
 impl<'a> UnreadWrites<'a> {
@@ -37,7 +39,8 @@ impl<'a> UnreadWrites<'a> {
     }
 
     /// With `strict_cas`, a failed `cas` has seen the value too.
-    pub fn of_operations(operations: &'a [Operation], strict_cas: bool) -> Self {
+    pub fn of_file(file: &'a HistoryFile, strict_cas: bool) -> Self {
+        let operations = &file.history.operations;
         let reads = operations.iter().filter(|operation| match operation.ended {
             Some((_, Done::Ok)) => matches!(operation.call, Call::Read { .. } | Call::Cas { .. }),
             Some((_, Done::Fail)) => strict_cas && matches!(operation.call, Call::Cas { .. }),
@@ -48,7 +51,7 @@ impl<'a> UnreadWrites<'a> {
             let last = last_reads.entry(&read.key).or_default();
             *last = read.invoked.max(*last);
         }
-        Self::new(operations.iter().filter_map(|write| match write.ended? {
+        let writes = Self::new(operations.iter().filter_map(|write| match write.ended? {
             (line, Done::Ok) if !matches!(write.call, Call::Read { .. }) => Some((
                 write.key.as_deref(),
                 if last_reads.get(&write.key) > Some(&line) {
@@ -58,7 +61,12 @@ impl<'a> UnreadWrites<'a> {
                 },
             )),
             _ => None,
-        }))
+        }));
+        let last_read = last_reads.values().max().copied();
+        UnreadWrites {
+            are_faults_unread: last_read < file.first_nemesis_entry,
+            ..writes
+        }
     }
 
     /// It is blind if a system that loses all writes of some key would pass the history, or one that
@@ -80,6 +88,9 @@ impl<'a> UnreadWrites<'a> {
             Some((Some(first), _)) => {
                 let keys = plural(unread.len() as u64, "key");
                 format!("for {keys}, such as {}, {NO_READ}", safe_line(first))
+            }
+            None if self.are_faults_unread => {
+                "no read succeeded after the first fault of the nemesis, so a loss would not show; end the history with reads".to_owned()
             }
             None if self.count > self.acknowledged / 2 => format!(
                 "no read has followed {} of {}, so most of them could be lost; end the history with reads",
