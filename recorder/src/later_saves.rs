@@ -49,7 +49,7 @@ enum Untested {
     #[error("saving after a crash (--observe)")]
     OldOrNew,
     /// The order of the stores is not recorded, so the sample has no crash between them.
-    #[error("saving after a crash between two stores to a memory map")]
+    #[error("saving after a crash between two stores to a memory map that no call separates")]
     Stores,
     /// That run has neither failed nor removed data, and other crashes of the sample were compared.
     #[error("saving after some crashes: the next run is unlike any run without a crash")]

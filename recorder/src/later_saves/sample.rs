@@ -262,9 +262,10 @@ impl Sampler<'_> {
     fn kind_of(&self, index: usize) -> Option<OperationKind> {
         let event = &self.recording.events[index];
         let crosses = match &event.op {
-            // The order in which mapped pages were recorded is arbitrary.
-            Op::Write { by: By::Map, .. }
-            | Op::Print { .. }
+            // The order in which mapped pages were recorded is arbitrary, so only their last one counts.
+            Op::Write { by: By::Map, .. } if self.is_store(index + 1) => return None,
+            Op::Write { by: By::Map, .. } => [false; 2],
+            Op::Print { .. }
             | Op::Mode { .. }
             | Op::Sync { .. }
             | Op::SyncDir { .. }
@@ -283,6 +284,11 @@ impl Sampler<'_> {
         })
     }
 
+    fn is_store(&self, event: usize) -> bool {
+        let event = self.recording.events.get(event);
+        event.is_some_and(|event| matches!(event.op, Op::Write { by: By::Map, .. }))
+    }
+
     /// The different states that a crash in one operation leaves, except those that the program
     /// also has at an acknowledgement.
     fn crashes_between(&self, before: &Moment, after: &Moment) -> Vec<Sampled> {
@@ -291,7 +297,9 @@ impl Sampler<'_> {
         let untorn = [files_of(&before.disk), files_of(&after.disk)];
         let mut seen = vec![at_last.clone(), at_next.clone()];
         let mut states = Vec::new();
-        for (tear, crash) in tears(after, self.profile) {
+        let mut crashes = tears(after, self.profile);
+        crashes.retain(|(tear, _)| *tear == Tear::None || !self.is_store(before.at));
+        for (tear, crash) in crashes {
             let disk = after.after(&crash);
             let files = files_of(&disk);
             // The profile's rules may have kept or lost the whole write.

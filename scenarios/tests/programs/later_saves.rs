@@ -295,3 +295,24 @@ fn a_lost_record_is_found_among_random_numbers() {
     let (_, report) = test(&shell(JSONL, &random), OBSERVE, 1);
     assert_eq!(finding(&report)["kind"], "lost");
 }
+
+#[test]
+fn a_record_that_is_stored_behind_half_of_another_in_a_map_is_lost() {
+    require!(recorder());
+    require!(afterimage_prerequisites::program("python3"));
+    for (end, status) in [("map.find(bytes(1), 0)", 1), ("map.rfind(b';', 0) + 1", 0)] {
+        let program = format!(
+            "exec python3 -IS -c \"
+import mmap, os
+os.truncate('log', 4096)
+map = mmap.mmap(os.open('log', os.O_RDWR), 0)
+def store(at, text): map[at:at + len(text)] = text; map.flush()
+for _ in range(2):
+    at, number = max(4, {end}), map[:].count(b';')
+    store(at, b'<%d' % number); store(at + 2, b'>;')
+    print('saved', number, flush=True)\""
+        );
+        let show = "tail -c +5 log | tr ';' '\\n' | grep -ax '<[0-9]>'; true";
+        test(&shell(show, &program), OBSERVE, status);
+    }
+}
