@@ -63,6 +63,8 @@ pub(crate) struct Uses {
 pub(crate) struct Restarted {
     pub run: ProgramRun,
     pub changed: BTreeSet<String>,
+    /// The first of the `kept` files that it has left empty or missing.
+    pub lost: Option<String>,
     pub refusal: Option<Refusal>,
 }
 
@@ -205,6 +207,7 @@ impl<'a> Executor<'a> {
         recording: &Recording,
         disk: &SimFs,
         kill: Option<&Kill>,
+        kept: &[String],
         limit: Duration,
     ) -> Result<Restarted, Trouble> {
         // A job of its own, because a sandbox keeps its refusals.
@@ -213,9 +216,11 @@ impl<'a> Executor<'a> {
         let before = Stamps::of(&dir);
         slot.runner.follow_kill(kill, LockAge::AfterReboot);
         let output = slot.runner.output_file().map_err(Trouble::Play)?;
+        let is_lost = |path: &&String| !dir.join(path).metadata().is_ok_and(|file| file.len() > 0);
         Ok(Restarted {
             run: (slot.runner).program(program, recording, &dir, &output, limit)?,
             changed: before.changed_in(&dir),
+            lost: kept.iter().find(is_lost).cloned(),
             refusal: slot.runner.sandbox().and_then(|sandbox| sandbox.refusal()),
         })
     }

@@ -79,14 +79,17 @@ pub(crate) fn restart_beside_leftovers(
         }
     };
     let check = Check::Restart(program.to_vec());
+    let is_old_or_new = checking.comparison == Some(Comparison::OldOrNew);
+    let mut kept = kept_files(recording, end, explore)?;
+    kept.retain(|path| is_old_or_new && !checking.is_in_cache(path));
     let restarter = Restarter {
+        kept,
         executor: Executor::of_check(&check, explore, &checking, recording, budget)?,
         program,
         recording,
         saved: saved_roles(recording, end, explore)?,
         explore,
     };
-    let is_old_or_new = checking.comparison == Some(Comparison::OldOrNew);
     for leftover in &leftovers {
         if !budget.has_time() || budget.spent() > explore.time / 4 {
             restarts.omissions.push(Omission::LaterSavesStopped);
@@ -260,6 +263,20 @@ fn saved_roles(
     Ok(changed.map(|(path, _)| role(&path)).collect())
 }
 
+/// The files that have bytes both before and after the recorded run.
+fn kept_files(
+    recording: &Recording,
+    end: &SimFs,
+    explore: &Explore,
+) -> Result<Vec<String>, Trouble> {
+    let initial = files_of(&prepare(recording, explore.options.profile).map_err(Trouble::Play)?);
+    let has_bytes = |kind: &Kind| matches!(kind, Kind::File { len: 1.., .. });
+    let lasting = files_of(end).into_iter();
+    let kept =
+        lasting.filter(|(path, kind)| has_bytes(kind) && initial.get(path).is_some_and(has_bytes));
+    Ok(kept.map(|(path, _)| path).collect())
+}
+
 #[derive(PartialEq)]
 enum Outcome {
     Works,
@@ -278,6 +295,8 @@ struct Restarter<'a> {
     executor: Executor<'a>,
     program: &'a [OsString],
     recording: &'a Recording,
+    /// The [`kept_files`], if old-or-new is the check.
+    kept: Vec<String>,
     /// See [`saved_roles`].
     saved: BTreeSet<String>,
     explore: &'a Explore,
@@ -339,17 +358,21 @@ impl Restarter<'_> {
     }
 
     fn run(&self, disk: &SimFs, kill: Option<&Kill>, limit: Duration) -> Result<Restart, Trouble> {
-        let restarted = (self.executor).restart(self.program, self.recording, disk, kill, limit)?;
+        let restarted =
+            (self.executor).restart(self.program, self.recording, disk, kill, &self.kept, limit)?;
         let end = restarted.run.end.as_ref();
         let is_usual = end.is_some_and(|end| *end == End::Exit(0) || *end == self.recording.end);
         let refusal = restarted.refusal.map(|refusal| format!("it {refusal}"));
+        let loss = (restarted.lost)
+            .map(|path| format!("it leaves {} empty or missing", named([path].iter())));
+        let harm = refusal.or(loss);
         let saved = BTreeSet::from_iter(restarted.changed.iter().map(|path| role(path)));
         let is_changed =
             |old: &Existing| old.node != Node::Dir && restarted.changed.contains(&old.path);
         Ok(Restart {
             has_timed_out: end == Some(&End::Stopped),
-            may_have_harmed: refusal.is_some() || self.recording.before.iter().any(is_changed),
-            failure: refusal.or((!is_usual).then_some(restarted.run.ending)),
+            may_have_harmed: harm.is_some() || self.recording.before.iter().any(is_changed),
+            failure: harm.or((!is_usual).then_some(restarted.run.ending)),
             saved,
         })
     }

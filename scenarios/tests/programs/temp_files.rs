@@ -185,6 +185,18 @@ fn an_editor_may_refuse_its_own_draft_but_not_skip_the_save() {
     );
     test("--old-or-new", &begin("exit 0"), end, 3);
     test("--old-or-new", &begin("{ : > log; exit 1; }"), end, 3);
+    let report = test(
+        "--old-or-new",
+        &begin("{ : > log; mv draft new.$$; exit 0; }"),
+        end,
+        3,
+    );
+    assert!(
+        report["coverage"]["blind"]
+            .to_string()
+            .contains("empty or missing"),
+        "{report}"
+    );
     test(WITHOUT_OBSERVER[0], &begin(RUNNING), end, 3);
 }
 
