@@ -8,7 +8,7 @@ use crate::host::Env;
 use crate::ids::{Index, NodeId};
 use crate::job::run_now;
 use crate::log::segment;
-use crate::recovery::forecast::forecast;
+use crate::recovery::{self, forecast::forecast};
 use crate::repair::file::{self, MemberFile};
 use crate::repair::memory::Memory;
 use crate::repair::{Doubt, Outlook, Position, aside};
@@ -155,22 +155,30 @@ impl Inspector {
     ///
     /// # Errors
     ///
-    /// [`Error::Misuse`] if the file `member` is missing, or the member has never joined a cluster; [`Error::Io`].
+    /// [`Error::Misuse`] if the file `member` is missing, or the copy has no entries; [`Error::Io`].
     pub fn mark_restored(&self) -> Result<()> {
         let (mut file, memory) = self.read_member()?.ok_or(Error::Misuse(
             "it has no file `member` to mark. If other members have the cluster's data, start this one on an empty directory, as one that joins",
         ))?;
+        // A server could still be founded on it, which would replace the marked file.
+        if self.has_no_entries() {
+            return Err(Error::Misuse(
+                "it has no entries, so there is nothing to restore. Start the member on an empty directory",
+            ));
+        }
         // A member whose file is damaged doubts everything anyway.
         let Some(mut memory) = memory else {
             return Ok(());
         };
-        // A server could still be founded on it, which would replace the marked file.
-        if memory.is_blank() {
-            return Err(Error::Misuse(
-                "it is a copy from before its member joined a cluster, and has nothing to restore. Start the member on an empty directory",
-            ));
-        }
         memory.mark_restored();
         run_now(file.write(&self.dir, &memory))
+    }
+
+    /// False if damage leaves that unknown.
+    fn has_no_entries(&self) -> bool {
+        let survey = run_now(recovery::survey(&self.dir, &self.names));
+        let is_empty =
+            survey.is_ok_and(|report| report.last_index == Index(0) && report.snapshot.is_none());
+        is_empty && !self.names.iter().any(|name| aside::is_aside(name))
     }
 }

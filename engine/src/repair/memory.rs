@@ -206,12 +206,6 @@ impl Memory {
         self.agreed_index = self.doubt.map(|_| shown);
     }
 
-    /// Whether the member has started on an empty directory, and has heard nobody since.
-    pub fn is_blank(&self) -> bool {
-        let has_nothing = self.promised.term == Term(0) && self.durable_index == Index(0);
-        has_nothing && self.doubt.is_some() && self.peers.is_empty()
-    }
-
     /// An operator says that the directory is an old copy. A consent in that copy was given to another loss.
     pub fn mark_restored(&mut self) {
         self.doubt = Some(Doubt::Votes);

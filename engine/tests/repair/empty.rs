@@ -89,7 +89,10 @@ fn a_copy_from_before_the_member_joined_can_not_be_marked() {
     fs::remove_dir_all(cluster.path(2)).unwrap();
     cluster.open(2).unwrap();
     cluster.ticks(20);
-    let refusal = inspect(&cluster.close(2)).mark_restored().unwrap_err();
+    let dir = cluster.close(2);
+    inspect(&dir).mark_restored().unwrap_err();
+    fs::write(dir.join("member"), "damaged").unwrap();
+    let refusal = inspect(&dir).mark_restored().unwrap_err();
     assert!(
         refusal.to_string().contains("nothing to restore"),
         "{refusal}"
