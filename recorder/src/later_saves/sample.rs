@@ -100,10 +100,12 @@ struct Signature {
     leftovers: BTreeSet<(String, Leftover)>,
     /// The reader of a log treats each kind of damaged end in its own way.
     end_of_log: Option<(Tear, Phase)>,
+    /// In a log that has its full length from the start, such a write is half a record.
+    follows_overwrite: bool,
 }
 
 impl Signature {
-    fn of(state: &Sampled, phase: Phase) -> Self {
+    fn of(state: &Sampled, phase: Phase, follows_overwrite: bool) -> Self {
         let leftovers = state.leftovers.iter();
         let end_of_log = match (state.last_event, state.tear) {
             (LastEvent::Acknowledgement | LastEvent::Other, _) => None,
@@ -114,6 +116,7 @@ impl Signature {
         Signature {
             leftovers: leftovers.map(|(path, how)| (role(path), *how)).collect(),
             end_of_log,
+            follows_overwrite,
         }
     }
 }
@@ -206,7 +209,11 @@ impl Sampler<'_> {
                 leftovers,
                 temp_files: None,
             };
-            if signatures.insert(Signature::of(&kill, Phase::Early)) {
+            if signatures.insert(Signature::of(
+                &kill,
+                Phase::Early,
+                /* follows_overwrite */ false,
+            )) {
                 kills.push(kill);
             }
         }
@@ -226,8 +233,13 @@ impl Sampler<'_> {
                 && let Some(phase) = operations.get(&before.at)
             {
                 let states = self.crashes_between(&before, &after).into_iter();
-                chosen
-                    .extend(states.filter(|state| signatures.insert(Signature::of(state, *phase))));
+                let is_write = matches!(self.recording.events[before.at].op, Op::Write { .. });
+                let is_overwrite = is_write && self.outline.steps[before.at].in_place;
+                chosen.extend(
+                    states.filter(|state| {
+                        signatures.insert(Signature::of(state, *phase, is_overwrite))
+                    }),
+                );
             }
             previous = Some(after);
         }
