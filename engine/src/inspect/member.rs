@@ -12,6 +12,7 @@ use crate::recovery::{self, forecast::forecast};
 use crate::repair::file::{self, MemberFile};
 use crate::repair::memory::Memory;
 use crate::repair::{Doubt, Outlook, Position, aside};
+use crate::snapshot;
 
 /// What the file `member` says.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -174,11 +175,16 @@ impl Inspector {
         run_now(file.write(&self.dir, &memory))
     }
 
-    /// False if damage leaves that unknown.
+    /// With damage, only the names of the files can tell.
     fn has_no_entries(&self) -> bool {
-        let survey = run_now(recovery::survey(&self.dir, &self.names));
-        let is_empty =
-            survey.is_ok_and(|report| report.last_index == Index(0) && report.snapshot.is_none());
-        is_empty && !self.names.iter().any(|name| aside::is_aside(name))
+        let may_hold_entries =
+            |name: &&String| name.contains("log-") || name.ends_with(snapshot::NAME);
+        let (aside, live): (Vec<_>, Vec<_>) =
+            (self.names.iter().filter(may_hold_entries)).partition(|name| aside::is_aside(name));
+        let is_empty = || {
+            let survey = run_now(recovery::survey(&self.dir, &self.names));
+            survey.is_ok_and(|report| report.last_index == Index(0) && report.snapshot.is_none())
+        };
+        aside.is_empty() && (live.is_empty() || is_empty())
     }
 }

@@ -90,13 +90,14 @@ fn a_copy_from_before_the_member_joined_can_not_be_marked() {
     cluster.open(2).unwrap();
     cluster.ticks(20);
     let dir = cluster.close(2);
-    inspect(&dir).mark_restored().unwrap_err();
-    fs::write(dir.join("member"), "damaged").unwrap();
-    let refusal = inspect(&dir).mark_restored().unwrap_err();
-    assert!(
-        refusal.to_string().contains("nothing to restore"),
-        "{refusal}"
-    );
+    for damaged in ["unrelated", "damaged-identity", "hardstate", "member"] {
+        fs::write(dir.join(damaged), "damaged").unwrap();
+        let refusal = inspect(&dir).mark_restored().unwrap_err().to_string();
+        assert!(
+            refusal.contains("nothing to restore"),
+            "{damaged}: {refusal}"
+        );
+    }
 }
 
 #[test]
