@@ -3,7 +3,7 @@
 
 /// The newest version of the format. This build reads all versions up to it. A file is marked with
 /// the oldest version that can represent it, so that older builds can still read it.
-pub const VERSION: u32 = 4;
+pub const VERSION: u32 = 5;
 /// The version of the files of a cluster's member that repairs itself.
 pub(crate) const VERSION_MEMBER: u32 = 3;
 /// The unit that a disk writes atomically, in bytes.

@@ -26,7 +26,7 @@ use afterimage_engine::{
 use afterimage_testing::{StoreExt, files_in, finish, seal, segments};
 
 /// The directories, each with the version of the format that its files need.
-const DIRECTORIES: [(u32, &str); 16] = [
+const DIRECTORIES: [(u32, &str); 17] = [
     (1, "empty"),
     (1, "segments"),
     (1, "truncated"),
@@ -43,6 +43,7 @@ const DIRECTORIES: [(u32, &str); 16] = [
     (3, "member-with-terms"),
     (3, "member-with-end"),
     (4, "member-of-many-terms"),
+    (5, "strict"),
 ];
 
 const HARD_STATE: &str = "hardstate";
@@ -63,6 +64,11 @@ impl Env for FixedEnv {
 }
 
 fn open(dir: &Path) -> Result<(Store, afterimage_engine::store::Report), Error> {
+    let (host, options) = host_and_options();
+    Store::open(host, dir, options).run()
+}
+
+fn host_and_options() -> (Host, Options) {
     let host = Host {
         fs: Arc::new(OsFs),
         env: Arc::new(FixedEnv::default()),
@@ -75,7 +81,7 @@ fn open(dir: &Path) -> Result<(Store, afterimage_engine::store::Report), Error> 
         commit_hint_every: 10,
         ..Options::default()
     };
-    Store::open(host, dir, options).run()
+    (host, options)
 }
 
 fn version_dir(version: u32) -> PathBuf {
@@ -127,9 +133,23 @@ fn write(name: &str, dir: &Path) {
     if name == "member-of-many-terms" {
         return crate::repair::write_member_of_many_terms(dir);
     }
-    let (store, _) = open(dir).unwrap();
+    let (host, options) = host_and_options();
+    let open = if name == "strict" {
+        Store::open_strict
+    } else {
+        Store::open
+    };
+    let (store, _) = open(host, dir, options).run().unwrap();
     match name {
         "empty" => {}
+        "strict" => {
+            append(&store, 1, 1..=2);
+            let data = vec![0; 1100].into();
+            store.write(vec![Entry {
+                data,
+                ..entry(1, 3)
+            }]);
+        }
         "segments" => append(&store, 1, 1..=30),
         "truncated" => {
             append(&store, 1, 1..=20);

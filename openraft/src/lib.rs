@@ -6,8 +6,8 @@
 //!
 //! **Damage** makes an open or a read fail, also in the last record of the log. Remove such a member
 //! from the cluster, and add it again under a new ID: OpenRaft would let it vote on an empty
-//! directory. In the last synced batch, damage that zeroes or removes bytes, or hits a record with a
-//! sector of zeros, looks like a torn write and is cut off. The loss of the newest segment is noticed
+//! directory. In the last synced batch, damage that zeroes or removes bytes
+//! looks like a torn write and is cut off. The loss of the newest segment is noticed
 //! only with a commit hint.
 //!
 //! **Versions.** This crate needs OpenRaft 0.10.2 or a later 0.10. The data on disk has a version of

@@ -32,7 +32,7 @@ const STACK_BUFFER: usize = 2 << 10;
 pub(crate) struct Segment {
     pub header: SegmentHeader,
     pub file: Handle,
-    /// This process has created it with version 3.
+    /// This process has created it with version 3 or 5.
     pub masks: bool,
     places: Mutex<Places>,
     bytes: AtomicU64,

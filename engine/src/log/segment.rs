@@ -34,6 +34,8 @@ const VERSION: u32 = 1;
 /// The version of a segment that begins after records that may not be durable. Builds that know
 /// only the first version would treat those records as durable.
 const VERSION_UNPROVEN: u32 = 2;
+/// The version of a strict store's segment. It is written as a member's, but has no file `member` beside it.
+const VERSION_STRICT: u32 = 5;
 pub(crate) const FIRST_RECORD_AT: u64 = SECTOR as u64;
 /// The offset of the generation, for error messages.
 pub(crate) const GENERATION_AT: u64 = 32;
@@ -89,10 +91,19 @@ impl SegmentHeader {
 
     /// Older builds must not open a member's segment: they know neither its masks nor its doubts.
     pub(crate) fn encode_for(&self, is_member: bool) -> Sector {
+        self.encode_as(is_member.then_some(VERSION_MEMBER))
+    }
+
+    pub(crate) fn encode_strict(&self) -> Sector {
+        self.encode_as(Some(VERSION_STRICT))
+    }
+
+    /// Without a `version`, it takes the lowest that can represent it.
+    fn encode_as(&self, version: Option<u32>) -> Sector {
         let unproven = u32::try_from(self.base.prev() - self.floor)
             .expect("the number of unsynced records is limited");
         let version = match unproven {
-            _ if is_member => VERSION_MEMBER,
+            _ if let Some(version) = version => version,
             0 => VERSION,
             _ => VERSION_UNPROVEN,
         };
@@ -168,6 +179,11 @@ impl SegmentHeader {
 /// Whether this valid header is that of a member that repairs itself.
 pub(crate) fn is_of_member(sector: &Sector) -> bool {
     sector[MAGIC.len()..].starts_with(&VERSION_MEMBER.to_le_bytes())
+}
+
+/// Whether this valid header is that of a strict store.
+pub(crate) fn is_strict(sector: &Sector) -> bool {
+    sector[MAGIC.len()..].starts_with(&VERSION_STRICT.to_le_bytes())
 }
 
 /// Ends the log before the header's base, by a segment that hides all older records from there on.

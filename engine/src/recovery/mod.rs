@@ -359,12 +359,14 @@ async fn find_end(linked: Linked, snapshot_end: Index, notes: &mut Notes) -> Res
     }
     let is_clean = after_end.is_clean && torn.is_empty();
     let name = last.header.file_name();
+    // What a plain store has torn may look like damage.
+    let is_strict = notes.is_strict && notes.newest_strict >= Some(last.header.generation);
     match decide::ending(end.index, known_durable, is_clean) {
         Ending::Corrupt => return Err(last.corrupt(end.offset)),
         Ending::Clean => notes.say(format!("{name}: ends cleanly at {}", end.index.prev())),
         // A member's peers can make up for a damaged record, but only if they are told.
         Ending::Torn
-            if (notes.is_member || notes.is_strict)
+            if (notes.is_member || is_strict)
                 && !is_unwritten_in(&last.file, end.offset, records.len, last.header.nonce)
                     .await? =>
         {

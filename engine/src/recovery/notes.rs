@@ -20,6 +20,8 @@ pub(crate) struct Notes {
     pub is_member: bool,
     /// A plain store that refuses a damaged last record.
     pub is_strict: bool,
+    /// The generation of the newest segment that such a store has written.
+    pub newest_strict: Option<u64>,
     /// A node that repairs itself has written a segment.
     pub has_member_segments: bool,
 }

@@ -143,6 +143,9 @@ async fn read_header(
         // files were moved or renamed.
         Ok(Some(header)) if header.file_name() == name => {
             notes.has_member_segments |= segment::is_of_member(&sector);
+            if segment::is_strict(&sector) {
+                notes.newest_strict = notes.newest_strict.max(Some(header.generation));
+            }
             Ok(Some(header))
         }
         Ok(None) if segment::parse_name(name).is_some_and(|(_, g)| g < min_generation) => Ok(None),

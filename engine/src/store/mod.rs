@@ -94,10 +94,8 @@ impl Store {
 
     /// Like [`Store::open`], for a caller that can't act on [`Report::ambiguous_tail`]. It fails with
     /// [`Error::Corrupt`] if the last record is damaged rather than torn. In the last synced batch, damage
-    /// still looks like a tear if it zeroes or removes bytes, or hits a record with a sector of zeros. A short
-    /// write that lacks exactly one bit looks like damage.
-    ///
-    /// Open the directory only in this way: a plain store's torn record may look like damage.
+    /// still looks like a tear if it zeroes or removes bytes. A short write that lacks exactly one bit looks
+    /// like damage. A record that [`Store::open`] has written is cut in either case.
     pub fn open_strict(host: Host, dir: &Path, options: Options) -> Job<Result<(Store, Report)>> {
         let dir = dir.to_owned();
         Job::new(async move {

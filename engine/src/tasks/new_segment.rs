@@ -68,8 +68,12 @@ impl<'a> NewSegment<'a> {
             created_at_ms: shared.host.env.now_ms(),
         };
         let start = start_mark(&header);
-        let masks = shared.state().member.is_some();
-        buf.extend_from_slice(&header.encode_for(masks));
+        let masks = shared.tears_visibly;
+        buf.extend_from_slice(&if masks && !shared.is_member {
+            header.encode_strict()
+        } else {
+            header.encode_for(shared.is_member)
+        });
         let (tmp, file, mode) = if let Some(p) = prepared {
             sometimes!(PreparedUsed);
             (p.name, p.file, SyncMode::Data)

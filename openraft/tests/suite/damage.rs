@@ -6,9 +6,11 @@ use std::fs;
 use std::sync::Arc;
 
 use afterimage_engine::fs::{Fs, OsFs};
+use openraft::alias::EntryOf;
+use openraft::entry::RaftEntry;
 use openraft::storage::RaftLogStorage;
 
-use crate::{append, entries, log_id, open_log, run};
+use crate::{Types, append, entries, log_id, open_log, run};
 
 #[test]
 fn a_damaged_last_record_is_refused_and_a_torn_one_is_cut() {
@@ -16,7 +18,9 @@ fn a_damaged_last_record_is_refused_and_a_torn_one_is_cut() {
         let (dir, os) = (tempfile::tempdir().unwrap(), Arc::new(OsFs) as Arc<dyn Fs>);
         let mut log = open_log(&os, dir.path()).unwrap();
         append(&mut log, entries(1, 0..2, 1)).await.unwrap();
-        append(&mut log, entries(1, 2..3, 1)).await.unwrap();
+        // Unmasked, its zeros would look like a sector that was never written.
+        let zeros = EntryOf::<Types>::new_normal(log_id(1, 2), "\0".repeat(1200));
+        append(&mut log, vec![zeros]).await.unwrap();
         drop(log);
         let files = fs::read_dir(dir.path().join("log")).unwrap();
         let paths = files.map(|file| file.unwrap().path());
