@@ -332,7 +332,9 @@ fn write_golden() {
         let dir = tempfile::tempdir().unwrap();
         write(name, dir.path());
         fs::create_dir_all(&golden).unwrap();
-        copy_files(dir.path(), &golden);
+        for (name, bytes) in files(dir.path()) {
+            fs::write(golden.join(name), bytes).unwrap();
+        }
         let listing = listing(copy(&golden).path());
         fs::write(to.join(format!("{name}.txt")), listing).unwrap();
     }
