@@ -175,10 +175,12 @@ impl Inspector {
         run_now(file.write(&self.dir, &memory))
     }
 
-    /// With damage, only the names of the files can tell.
+    /// In a damaged directory, only the names of the files show whether it has entries.
     fn has_no_entries(&self) -> bool {
-        let may_hold_entries =
-            |name: &&String| name.contains("log-") || name.ends_with(snapshot::NAME);
+        let may_hold_entries = |name: &&String| {
+            let name = aside::original_name(name).unwrap_or(name);
+            segment::parse_name(name).is_some() || name == snapshot::NAME
+        };
         let (aside, live): (Vec<_>, Vec<_>) =
             (self.names.iter().filter(may_hold_entries)).partition(|name| aside::is_aside(name));
         let is_empty = || {

@@ -28,6 +28,11 @@ pub(crate) fn is_aside(name: &str) -> bool {
     name.starts_with(DAMAGED) || name.starts_with(DISPLACED)
 }
 
+/// The reverse of [`name_for`]. `None` for a file that was not set aside.
+pub(crate) fn original_name(name: &str) -> Option<&str> {
+    name.splitn(3, '-').nth(2).filter(|_| is_aside(name))
+}
+
 /// Keeps a damaged file that is about to be replaced. It also keeps its name, because it may be
 /// needed after all if the replacement fails.
 pub(crate) async fn link(dir: &Dir, env: &dyn Env, name: &str, incarnation: u64) {

@@ -90,7 +90,7 @@ fn a_copy_from_before_the_member_joined_can_not_be_marked() {
     cluster.open(2).unwrap();
     cluster.ticks(20);
     let dir = cluster.close(2);
-    for damaged in ["unrelated", "damaged-identity", "hardstate", "member"] {
+    for damaged in ["catalog-1", "damaged-identity", "hardstate", "member"] {
         fs::write(dir.join(damaged), "damaged").unwrap();
         let refusal = inspect(&dir).mark_restored().unwrap_err().to_string();
         assert!(
