@@ -271,6 +271,24 @@ fn directories_of_every_version_open_and_hold_what_they_did() {
     assert!(bytes < 120_000, "too large for the repository: {bytes}");
 }
 
+/// The released OpenRaft adapter has written plain segments, whose torn record may look like damage.
+#[test]
+fn a_strict_open_refuses_a_bad_last_record_only_in_its_own_segment() {
+    for (version, name, opens) in [(1, "segments", true), (5, "strict", false)] {
+        let dir = copy(&version_dir(version).join(name));
+        let segment = segments(dir.path()).pop().unwrap();
+        let mut bytes = fs::read(&segment).unwrap();
+        let last = bytes.iter().rposition(|byte| *byte != 0).unwrap();
+        bytes[last - 8] ^= 1;
+        fs::write(segment, bytes).unwrap();
+        let (host, options) = host_and_options();
+        match Store::open_strict(host, dir.path(), options).run() {
+            Ok((_, report)) => assert!(opens && report.ambiguous_tail, "{name}"),
+            Err(error) => assert!(!opens && error.is_damage(), "{name}: {error}"),
+        }
+    }
+}
+
 /// A listing without the lines that an open changes: it cuts a `torn` tail, and syncs the rest,
 /// which can raise the index that is `proven` to be durable.
 fn stable_lines(listing: &str) -> Vec<&str> {
