@@ -12,7 +12,7 @@ use std::time::Duration;
 use afterimage_disk::disk::{Kind, SimFs};
 use afterimage_disk::recording::{Existing, Node, role};
 
-use super::leftovers::files_of;
+use super::leftovers::{Files, files_of};
 use crate::check::{Budget, Check, Checking, Comparison, Executor, Explore, LaterSaves, Trouble};
 use crate::faults::moment;
 use crate::omission::Omission;
@@ -80,14 +80,16 @@ pub(crate) fn restart_beside_leftovers(
     };
     let check = Check::Restart(program.to_vec());
     let is_old_or_new = checking.comparison == Some(Comparison::OldOrNew);
-    let mut kept = kept_files(recording, end, explore)?;
+    let initial = files_of(&prepare(recording, explore.options.profile).map_err(Trouble::Play)?);
+    let lasting = files_of(end);
+    let mut kept = kept_files(&initial, &lasting);
     kept.retain(|path| is_old_or_new && !checking.is_in_cache(path));
     let restarter = Restarter {
         kept,
         executor: Executor::of_check(&check, explore, &checking, recording, budget)?,
         program,
         recording,
-        saved: saved_roles(recording, end, explore)?,
+        saved: saved_roles(&initial, &lasting),
         explore,
     };
     for leftover in &leftovers {
@@ -251,30 +253,18 @@ fn on_recorded_disk(recording: &Recording) -> Vec<(&str, usize)> {
 }
 
 /// The roles of the lasting files that the recorded run has created or changed.
-fn saved_roles(
-    recording: &Recording,
-    end: &SimFs,
-    explore: &Explore,
-) -> Result<BTreeSet<String>, Trouble> {
-    let initial = files_of(&prepare(recording, explore.options.profile).map_err(Trouble::Play)?);
-    let lasting = files_of(end).into_iter();
-    let changed =
-        lasting.filter(|(path, kind)| *kind != Kind::Dir && initial.get(path) != Some(kind));
-    Ok(changed.map(|(path, _)| role(&path)).collect())
+fn saved_roles(initial: &Files, lasting: &Files) -> BTreeSet<String> {
+    let changed = (lasting.iter())
+        .filter(|(path, kind)| **kind != Kind::Dir && initial.get(*path) != Some(kind));
+    changed.map(|(path, _)| role(path)).collect()
 }
 
 /// The files that have bytes both before and after the recorded run.
-fn kept_files(
-    recording: &Recording,
-    end: &SimFs,
-    explore: &Explore,
-) -> Result<Vec<String>, Trouble> {
-    let initial = files_of(&prepare(recording, explore.options.profile).map_err(Trouble::Play)?);
+fn kept_files(initial: &Files, lasting: &Files) -> Vec<String> {
     let has_bytes = |kind: &Kind| matches!(kind, Kind::File { len: 1.., .. });
-    let lasting = files_of(end).into_iter();
-    let kept =
-        lasting.filter(|(path, kind)| has_bytes(kind) && initial.get(path).is_some_and(has_bytes));
-    Ok(kept.map(|(path, _)| path).collect())
+    let kept = (lasting.iter())
+        .filter(|(path, kind)| has_bytes(kind) && initial.get(*path).is_some_and(has_bytes));
+    kept.map(|(path, _)| path.clone()).collect()
 }
 
 #[derive(PartialEq)]
