@@ -108,7 +108,7 @@ impl ProblemKind {
             ProblemKind::TornTail { .. } => {
                 "the next open ends the log here, and so does `repair`; if the record was \
                  acknowledged just before the crash, it is lost: let the node catch up before it \
-                 votes; a strict open, as by the OpenRaft adapter, refuses a damaged record: replace that member"
+                 votes; if the OpenRaft adapter refuses this log, the record is damaged: replace the member"
             }
             ProblemKind::Record { covered: true, .. } => {
                 "let `repair` remove what the snapshot covers anyway"

@@ -359,7 +359,7 @@ async fn find_end(linked: Linked, snapshot_end: Index, notes: &mut Notes) -> Res
     }
     let is_clean = after_end.is_clean && torn.is_empty();
     let name = last.header.file_name();
-    // What a plain store has torn may look like damage.
+    // In a segment that a plain store has written, a torn record may look like damage.
     let is_strict = notes.is_strict && notes.newest_strict >= Some(last.header.generation);
     match decide::ending(end.index, known_durable, is_clean) {
         Ending::Corrupt => return Err(last.corrupt(end.offset)),

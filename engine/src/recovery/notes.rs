@@ -18,9 +18,9 @@ pub(crate) struct Notes {
     pub report: Report,
     /// The store is opened for a node that repairs itself.
     pub is_member: bool,
-    /// A plain store that refuses a damaged last record.
+    /// The caller is `Store::open_strict`, which refuses a damaged last record.
     pub is_strict: bool,
-    /// The generation of the newest segment that such a store has written.
+    /// The generation of the newest segment that a strict store has written.
     pub newest_strict: Option<u64>,
     /// A node that repairs itself has written a segment.
     pub has_member_segments: bool,

@@ -39,7 +39,7 @@ pub(crate) struct Shared {
     pub log_id: u64,
     /// It belongs to a node that repairs itself, and has a `State::member`.
     pub is_member: bool,
-    /// It appends so that a torn record can be told from a damaged one: see `log/torn.rs`.
+    /// The store appends so that a torn record can be told from a damaged one: see `log/torn.rs`.
     pub tears_visibly: bool,
     pub state: Mutex<State>,
     /// Notified when the store is poisoned, no matter which task failed.

@@ -49,21 +49,21 @@ impl<'a> Judge<'a> {
         if run.first.timed_out {
             return Ok(self.ended_badly(run, &run.first, tally));
         }
-        let (mut all, saves, is_old_or_new) =
+        let (mut all, saves, leaves_known_version) =
             baseline.with_checker(&run.recording, Some(run), tally, |checks| {
                 let saves = match &self.restarts {
                     Some(it) => it.saves(&run.recording, run.restart.as_ref(), checks)?,
                     None => None,
                 };
                 // Old-or-new does not scan the restart, whose save may be a third version.
-                let is_old_or_new = match &run.restart {
+                let leaves_known_version = match &run.restart {
                     Some(restart) if !baseline.launcher.checks_restarts() => {
                         let end = checks.moment(restart.events.end)?;
                         !matches!(checks.verdict(&end, &end.disk)?, Verdict::Fail(_))
                     }
                     _ => false,
                 };
-                Ok((scan(baseline, run, checks)?, saves, is_old_or_new))
+                Ok((scan(baseline, run, checks)?, saves, leaves_known_version))
             })?;
         all.sort_by_key(|Rejected { facts, .. }| {
             (facts.is_in_restart, facts.loss, !facts.is_at_end)
@@ -84,7 +84,7 @@ impl<'a> Judge<'a> {
                 left_out.push(why);
             }
         }
-        let lost = self.lost_save(run, saves.as_ref(), is_old_or_new, tally)?;
+        let lost = self.lost_save(run, saves.as_ref(), leaves_known_version, tally)?;
         left_out.retain(|why| lost.is_none() || *why != Omission::RestartRejected);
         tally.left_out.extend(left_out);
         if lost.is_some() {
@@ -110,13 +110,13 @@ impl<'a> Judge<'a> {
         Ok(None)
     }
 
-    /// What the restart has failed to save, by comparison with runs without a fault. `is_old_or_new`: that rule
-    /// is the check, and accepts what the restart has left.
+    /// What the restart has failed to save, by comparison with runs without a fault.
+    /// `leaves_known_version`: the check is old-or-new, and accepts the files that the restart has left.
     fn lost_save(
         &mut self,
         run: &FaultRun,
         saves: Option<&Saves>,
-        is_old_or_new: bool,
+        leaves_known_version: bool,
         tally: &mut Tally,
     ) -> Result<Option<Damage>, Stop> {
         let Baseline {
@@ -140,7 +140,7 @@ impl<'a> Judge<'a> {
                 tally.report.restarts_unchecked += 1;
                 tally
                     .left_out
-                    .extend((!is_old_or_new).then_some(Omission::RestartUnlike));
+                    .extend((!leaves_known_version).then_some(Omission::RestartUnlike));
             }
             Saved::Lost { says, .. } if self.suppresses(&says, tally) => (),
             Saved::Lost { at, says } => {

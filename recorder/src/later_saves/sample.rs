@@ -100,7 +100,7 @@ struct Signature {
     leftovers: BTreeSet<(String, Leftover)>,
     /// The reader of a log treats each kind of damaged end in its own way.
     end_of_log: Option<(Tear, Phase)>,
-    /// In a log that has its full length from the start, such a write is half a record.
+    /// In a log that has its full length from the start, an overwrite may leave half a record.
     follows_overwrite: bool,
 }
 

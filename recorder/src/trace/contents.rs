@@ -48,7 +48,7 @@ fn next_difference(
     let content = tree.content(node).map_err(os_error)?;
     while from < content.len() {
         let mut data = content.next_data(from).unwrap_or(content.len());
-        // A short hole before data is compared along with that data. One at the end has none.
+        // A short hole is compared along with the data after it. A hole at the end has no such data.
         if data >= content.len().min(from + PAGE) {
             data = match seek(file, SeekFrom::Data(from)) {
                 Ok(real) => data.min(real),
