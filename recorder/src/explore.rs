@@ -10,6 +10,7 @@ use afterimage_disk::explain::{Options, Progress, resume_search};
 use afterimage_disk::recording::finished;
 use afterimage_disk::shard::Shard;
 
+use crate::acks::AckTexts;
 use crate::capture::notes::Note;
 use crate::check::{
     Budget, Check, Checker, Checking, Comparison, Expected, Explore, LaterSaves, Trouble,
@@ -115,6 +116,7 @@ pub fn search_from<'a>(
     let blind_check = blind_check.or(empty.filter(|_| explained.findings.is_empty()));
     let blind_check = blind_check.filter(|_| !caveats.left_out.iter().any(sees_nothing));
     let omissions = (caveats.left_out.into_iter().chain(blind_check))
+        .chain(AckTexts::unmatched(recording).map(Omission::NoAcknowledgement))
         .chain(hidden_states(recording, !old_or_new))
         .chain(unrecorded(recording, checking))
         .chain(left_out)

@@ -37,6 +37,11 @@ pub(crate) enum Omission {
     #[error("the rest of the search: {0}")]
     Memory(String),
 
+    #[error(
+        "durability: the program prints no line that has the text {0:?} of --ack. Correct that text"
+    )]
+    NoAcknowledgement(String),
+
     // A written check, or none.
     #[error(
         "whether the data survives: without a check, the program is only started again. Give \
@@ -59,13 +64,13 @@ pub(crate) enum Omission {
     IgnoresAcknowledgements,
     #[error(
         "durability: the check passes even if all that follows the first save is lost. Make the \
-         check verify each line of ACKS. If the later lines stand for no data, print them to \
-         standard error. To test only consistency, pass --integrity"
+         check verify each line of ACKS. If the later lines stand for no data, name the others \
+         with --ack TEXT. To test only consistency, pass --integrity"
     )]
     IgnoresLaterAcknowledgements,
     #[error(
         "the data of the line {0}, and of each like it: the check passes without their files. Make it verify \
-         that data. If the lines stand for none, print them to standard error"
+         that data. If the lines stand for none, name the others with --ack TEXT"
     )]
     IgnoresKind(String),
     #[error(
@@ -116,7 +121,7 @@ pub(crate) enum Omission {
     IdleLines { idle: u64, all: u64 },
     #[error(
         "durability: the line {0} reads like an acknowledgement and follows a change of files, but --observe \
-         shows nothing new there. Make it print that data. If the line stands for none, print it to standard error"
+         shows nothing new there. Make it print that data. If the line stands for none, name the others with --ack TEXT"
     )]
     UnshownSave(String),
     #[error(
@@ -137,7 +142,8 @@ pub(crate) enum Omission {
     PrintsEarly,
     #[error(
         "durability: some data shows only after the last printed line, so a kill loses it. If a \
-         line stands for that data, the program prints before it saves; if not, print one after it"
+         line stands for that data, the program prints before it saves. If not, print one after it, \
+         and name each kind of acknowledgement with --ack TEXT"
     )]
     SavesAfterLastLine,
     #[error(
@@ -145,6 +151,11 @@ pub(crate) enum Omission {
          later line, so the program may print before it saves. Save first, then print"
     )]
     SavesAfterLine,
+    #[error(
+        "durability: the data that arrives with the line {0} may belong to earlier lines, and then a kill \
+         loses it. Say which lines are acknowledgements: pass --ack TEXT for each kind"
+    )]
+    UnclearLine(String),
     #[error(
         "whether the data is right next to an acknowledgement at which --observe fails: there is \
          nothing to compare it with. Make the files readable at each printed line, or write a --check"
@@ -354,7 +365,7 @@ impl Omission {
             // These hide only the loss of acknowledged data, which `--integrity` permits.
             LateOutput | NoCheck | NothingToLose | IgnoresAcknowledgements | ShowsNoChange | ShowsNoLoss
             | UnshownSave(_) | ShowsNoContents | IgnoresContents | IgnoresKind(_) | IgnoresAbsence | NoLaterSave | CheckNeverSaves(_)
-            | PrintsEarly | SavesAfterLastLine | SavesAfterLine | IgnoresLines
+            | PrintsEarly | SavesAfterLastLine | SavesAfterLine | UnclearLine(_) | NoAcknowledgement(_) | IgnoresLines
             | IgnoresLaterAcknowledgements => {
                 tests_durability.then_some(GapClass::Blind)
             }

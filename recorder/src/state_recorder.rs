@@ -9,6 +9,7 @@ use std::sync::Arc;
 use afterimage_disk::disk::{Entry, Kind, SimFs};
 use afterimage_disk::recording::FileNames;
 
+use crate::acks::AckTexts;
 use crate::capture::Changes;
 use crate::check::{CheckRunner, Executor, JobRecorder, LockAge, Trouble};
 use crate::layout::lay_out_with;
@@ -134,6 +135,7 @@ impl<'a, 'c> StateRecorder<'a, 'c> {
         }
         dir.with_tree(|tree| {
             tree.set_stats(state, &self.program.owners);
+            tree.log.acks = AckTexts::of(self.program);
             if names.is_some() {
                 tree.log.number_files_from(self.program.next_file());
             }

@@ -107,6 +107,13 @@ impl Test {
         self
     }
 
+    /// Says that the printed lines which contain `text` are acknowledgements. May be repeated. All
+    /// other lines then promise nothing, and no check gets them.
+    pub fn ack(mut self, text: impl Into<String>) -> Self {
+        self.program = self.program.ack(text);
+        self
+    }
+
     /// Leaves the saves after a crash untested: the program is not run again, and a check of a log need
     /// not save.
     pub fn no_later_saves(mut self) -> Self {

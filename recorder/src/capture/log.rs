@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::content::Bytes;
 use super::notes::Note;
+use crate::acks::AckTexts;
 use crate::recording::{By, Detail, Event, FileId, Op, Owner};
 
 /// The longest write that the kernel passes on in one piece.
@@ -28,6 +29,7 @@ pub struct Log {
     /// operations are not seen.
     pub without_library: BTreeSet<String>,
     pub caller: Caller,
+    pub acks: AckTexts,
     printed: Printed,
     next_file: u64,
     operations: u32,
@@ -67,9 +69,9 @@ impl Caller {
 struct Printed {
     /// The beginning of a line that has not ended yet.
     line: Vec<u8>,
-    /// One call printed several lines: a sign of buffered output.
+    /// One call printed several acknowledgements: a sign of buffered output.
     several_at_once: bool,
-    /// One of those calls ended in the middle of a line, because the program's buffer was full.
+    /// One call printed several lines and a part of another, because the program's buffer was full.
     cut_mid_line: bool,
 }
 
@@ -176,19 +178,19 @@ impl Log {
         joined
     }
 
-    /// Records text that the program printed. Each line becomes an event when it ends.
+    /// Records text that the program printed. Each acknowledgement becomes an event when it ends.
     pub fn print(&mut self, text: &[u8]) {
         let mut lines = 0;
         for part in text.split_inclusive(|byte| *byte == b'\n') {
             self.printed.line.extend_from_slice(part);
             if part.ends_with(b"\n") {
                 self.printed.line.pop();
-                self.end_line();
-                lines += 1;
+                lines += usize::from(self.end_line());
             }
         }
         self.printed.several_at_once |= lines > 1;
-        self.printed.cut_mid_line |= lines > 1 && !text.ends_with(b"\n");
+        let line_ends = text.iter().filter(|byte| **byte == b'\n').count();
+        self.printed.cut_mid_line |= line_ends > 1 && !text.ends_with(b"\n");
     }
 
     /// Called when the program has exited. Flushes its last line.
@@ -218,13 +220,18 @@ impl Log {
         }
     }
 
-    fn end_line(&mut self) {
+    /// Returns whether the line is an acknowledgement.
+    fn end_line(&mut self) -> bool {
         let bytes = std::mem::take(&mut self.printed.line);
         let line = String::from_utf8_lossy(&bytes).into_owned();
+        if !self.acks.select(&line) {
+            return false;
+        }
         let is_exact = line.as_bytes() == bytes;
         self.push(Op::Print { line });
         if !is_exact {
             self.add_detail(|at| Detail::Line { at, bytes });
         }
+        true
     }
 }

@@ -62,6 +62,7 @@ notes! {
     TempFile = "the program has the temporary file ",
     Foreign = "not seen: which files a 32-bit program has changed outside of the recorded directory",
     Survivors = "some processes of the program had not ended 3 s after its exit, and were killed",
+    Ack = "acknowledgements are the lines with this text (--ack):",
 }
 
 impl Note {
@@ -83,7 +84,7 @@ impl Note {
             Ptrace | OnlyLibcSyncs | UnseenSyncs | NameNotUtf8 | TargetNotUtf8 | Device
             | LinkToSpecial | Whiteout | ExtendedAttribute | Outside | IoUring | Libaio
             | NoData | Tmpdir | NeedsTerminal | NoTerminal | Home | RealHome | TempFile
-            | Survivors => false,
+            | Survivors | Ack => false,
         }
     }
 
@@ -106,7 +107,12 @@ impl Note {
     pub fn is_routine(self) -> bool {
         matches!(
             self,
-            Note::Ptrace | Note::ExtendedAttribute | Note::Home | Note::IoUring | Note::Survivors
+            Note::Ptrace
+                | Note::ExtendedAttribute
+                | Note::Home
+                | Note::IoUring
+                | Note::Survivors
+                | Note::Ack
         )
     }
 }

@@ -17,8 +17,6 @@ use crate::tmpdir;
 
 /// The check is tried after so many of the first printed lines, and of the last ones.
 const PROBED_LINES_MAX: usize = 8;
-/// A last line with one of these words need not stand for data.
-const CLOSING_WORDS: &str = "bye close closed complete completed done end exit exiting finished ok shutdown stopped success";
 
 /// The gap, if the check accepts the loss of all saves, or of all but the first.
 pub(super) fn ignored_lines(
@@ -33,8 +31,8 @@ pub(super) fn ignored_lines(
     let disk = prepare(recording, Profile::EXT4_ORDERED).map_err(Trouble::Play)?;
     let mut stale = disk.fork();
     let mut player = Player::new(recording, &disk).map_err(Trouble::Play)?;
-    // The line after which `stale` was taken, once that is no longer the initial state.
-    let mut first_save = None;
+    // Whether `stale` is no longer the initial state.
+    let mut has_first_save = false;
     let mut gap = Some(Omission::IgnoresAcknowledgements);
     let mut printed = 0;
     for (index, event) in recording.events.iter().enumerate() {
@@ -44,25 +42,17 @@ pub(super) fn ignored_lines(
         if !event.op.is_print() || !is_probed {
             continue;
         }
-        let line = lines[printed - 1];
         let has_changed = contents(&disk) != contents(&stale);
-        match (first_save, executor.accepts(&stale, printed)?) {
-            (None, true) => (),
-            (None, false) => {
+        match (has_first_save, executor.accepts(&stale, printed)?) {
+            (false, false) => {
                 gap = None;
                 if has_changed {
-                    (stale, first_save) = (disk.fork(), Some(line));
+                    (stale, has_first_save) = (disk.fork(), true);
                 }
             }
-            (Some(first), true) => {
-                // A last line such as `done` stands for no data, even if it follows a checkpoint.
-                let is_farewell =
-                    printed == lines.len() && is_closing(line) && kind_of(line) != kind_of(first);
-                if has_changed && !is_farewell {
-                    gap = Some(Omission::IgnoresLaterAcknowledgements);
-                }
-            }
-            (Some(_), false) => return ignored_kind_of_line(executor, recording),
+            (true, true) if has_changed => gap = Some(Omission::IgnoresLaterAcknowledgements),
+            (_, true) => (),
+            (true, false) => return ignored_kind_of_line(executor, recording),
         }
     }
     Ok(gap)
@@ -109,15 +99,6 @@ fn ignored_absence(
     };
     let is_accepted = executor.accepts(saved.removed(), /* acknowledged */ 0)?;
     Ok(is_accepted.then_some(Omission::IgnoresAbsence))
-}
-
-fn is_closing(line: &str) -> bool {
-    let mut words = line.split(|letter: char| !letter.is_alphabetic());
-    words.any(|word| {
-        CLOSING_WORDS
-            .split(' ')
-            .any(|closing| word.eq_ignore_ascii_case(closing))
-    })
 }
 
 /// Whether zeros in the saved files go unnoticed: at the end, and at the first lines. `accepts` gets the intact

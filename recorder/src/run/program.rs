@@ -12,6 +12,7 @@ use std::sync::Arc;
 use super::Backend;
 use super::interpreter::code_paths;
 use super::wrapper::wrapped_program;
+use crate::acks::AckTexts;
 use crate::capture::Show;
 use crate::limits::Limits;
 use crate::mount::codes::{PERL_SWITCH, PYTHON_SWITCH};
@@ -26,6 +27,7 @@ pub struct Program {
     pub(super) copies: Vec<PathBuf>,
     pub(super) has_copies: bool,
     pub(super) has_home: bool,
+    pub(super) acks: AckTexts,
     pub(super) disks: Vec<PathBuf>,
     pub(super) limits: Option<Limits>,
     pub(super) from: Option<PathBuf>,
@@ -48,6 +50,7 @@ impl Program {
             copies: Vec::new(),
             has_copies: false,
             has_home: false,
+            acks: AckTexts::default(),
             disks: Vec::new(),
             limits: None,
             from: None,
@@ -81,6 +84,12 @@ impl Program {
     /// Makes the recorded directory the home of the program and its setup.
     pub fn home(mut self) -> Program {
         self.has_home = true;
+        self
+    }
+
+    /// Records only the printed lines that contain this text, or another such text.
+    pub fn ack(mut self, text: impl Into<String>) -> Program {
+        self.acks.0.push(text.into());
         self
     }
 

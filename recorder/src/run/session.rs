@@ -224,6 +224,10 @@ impl Recorder {
         }
         // Drops the setup's events. The files that it left are the recording's initial state.
         let before = dir.with_tree(|tree| tree.restart()).unwrap_or_default();
+        dir.with_tree(|tree| {
+            tree.log.acks.clone_from(&program.acks);
+            program.acks.notes().for_each(|note| tree.log.note(note));
+        });
         let outside = self.outside(namesakes(&before, &from).chain(originals()), &dir, user)?;
         if self.recorded_run.is_some() {
             let events = dir.with_tree(|tree| tree.log.event_count.clone());

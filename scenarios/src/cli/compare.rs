@@ -22,6 +22,14 @@ pub struct HomeArgs {
 }
 
 #[derive(Debug, Args)]
+pub struct AckArgs {
+    /// Take only the printed lines that contain TEXT for acknowledgements; may be repeated
+    /// [default: all lines]
+    #[arg(long = "ack", value_name = "TEXT")]
+    pub texts: Vec<String>,
+}
+
+#[derive(Debug, Args)]
 pub struct CompareArgs {
     /// Instead of a check: a shell command that runs in the directory and prints its data. After a
     /// crash, its output and status must be those at the last acknowledgement or the next. After

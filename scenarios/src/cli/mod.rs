@@ -26,7 +26,7 @@ use clap::{FromArgMatches, Parser, Subcommand};
 use crate::out;
 use crate::status::Status;
 pub use cluster::{CatalogueArgs, ClusterArgs, ClusterOption, ComposeArgs, Consent, TrustOption};
-pub use compare::{CompareArgs, CopyArgs, HomeArgs, OldOrNewArgs};
+pub use compare::{AckArgs, CompareArgs, CopyArgs, HomeArgs, OldOrNewArgs};
 pub use faults::FaultArgs;
 pub use options::{JsonOption, openraft_scenario};
 pub use programs::*;

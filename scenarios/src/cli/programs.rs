@@ -26,6 +26,8 @@ pub struct TestArgs {
     #[arg(long, value_name = "CMD")]
     pub setup: Option<String>,
     #[command(flatten)]
+    pub acks: super::AckArgs,
+    #[command(flatten)]
     pub copy: CopyArgs,
     #[command(flatten)]
     pub home: super::HomeArgs,
@@ -52,6 +54,8 @@ pub struct RecordArgs {
     /// Shell command that prepares the directory; its files count as durable
     #[arg(long, value_name = "CMD")]
     pub setup: Option<String>,
+    #[command(flatten)]
+    pub acks: super::AckArgs,
     #[command(flatten)]
     pub copy: CopyArgs,
     #[command(flatten)]

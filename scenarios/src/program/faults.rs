@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use afterimage_disk::disk::Profile;
-use afterimage_recorder::__private::{ScratchDir, has_home};
+use afterimage_recorder::__private::{AckTexts, ScratchDir, has_home};
 use afterimage_recorder::recording::{Recording, prepare};
 use afterimage_recorder::{Backend, Limits, Program, TestReport, lay_out_without_set_id};
 
@@ -37,7 +37,8 @@ pub fn program_of(recording: &Recording, limits: Limits) -> Result<(Program, Scr
     if has_home(recording) {
         program = program.home();
     }
-    let mut program = program.limits(limits);
+    let acks = AckTexts::of(recording).0.into_iter();
+    let mut program = acks.fold(program, Program::ack).limits(limits);
     // The back ends differ in details, such as the order of a listing.
     if Backend::of(recording) == Backend::Ptrace {
         program = program.recorder(Backend::Ptrace);

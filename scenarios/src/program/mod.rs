@@ -43,6 +43,7 @@ pub fn test(args: &TestArgs) -> Result<Status, Error> {
     let outputs = Outputs::open(&args.search)?;
     let test = settings::program(&args.program, &args.copy, &args.storage)
         .when(args.home.is_recorded, Test::home)
+        .with(&args.acks.texts, Test::ack)
         .with(&args.setup, Test::setup)
         .with(args.recorder.backend, Test::recorder);
     let is_old_or_new = args.checks.is_old_or_new(!args.copy.paths.is_empty());
@@ -92,6 +93,7 @@ pub fn record(args: &RecordArgs) -> Result<Status, Error> {
     };
     let test = settings::program(&args.program, &args.copy, &args.storage)
         .when(args.home.is_recorded, Test::home)
+        .with(&args.acks.texts, Test::ack)
         .with(&args.setup, Test::setup)
         .with(args.recorder.backend, Test::recorder);
     let test = settings::sandbox(test, &args.sandbox);

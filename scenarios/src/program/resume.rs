@@ -53,10 +53,11 @@ impl Definition {
         commands.extend(args.copy.paths.iter().map(OsString::from));
         let disks = &args.storage.disks;
         let options = (&args.checks, &args.program, &args.setup, &args.copy, disks);
-        // Stored checkpoints must still match, so the text changes only with the option.
+        // Stored checkpoints must still match, so the text changes only with these options.
         let home = if args.home.is_recorded { "home" } else { "" };
+        let acks = String::from_iter(args.acks.texts.iter().map(|text| format!("{text:?}")));
         Definition {
-            options: format!("{options:?}{home}"),
+            options: format!("{options:?}{home}{acks}"),
             commands,
             ..Definition::default()
         }

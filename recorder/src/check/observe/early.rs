@@ -1,12 +1,17 @@
 //! Finds signs that the program prints a line before it has saved what the line stands for. The mark
 //! at such a line lacks that data, so no crash state is blamed for lacking it too.
+//!
+//! The rule: an acknowledgement promises all data that has changed since the previous one, and none
+//! that changes later. So each change up to the clean exit has to belong to the line that follows it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use afterimage_disk::__private::{SAVES_MAX, changed_paths, ignored_kind, kind_of};
+use afterimage_disk::recording::quoted;
 
 use super::diff::lines_added;
 use super::{Moment, Observer};
+use crate::acks::AckTexts;
 use crate::omission::Omission;
 use crate::tmpdir;
 
@@ -78,15 +83,62 @@ pub fn late_data(observer: &Observer<'_>) -> Option<Omission> {
         return None;
     };
     let (at_last, at_end) = (last.seen.get()?, end.seen.get()?);
-    if at_last == at_end {
-        let is_early = has_overdue_line(observer) || is_one_line_ahead(observer);
-        return is_early.then_some(Omission::SavesAfterLine);
+    if at_last != at_end {
+        if start.seen.get()? == observer.marks[1].seen.get()? {
+            return Some(Omission::PrintsEarly);
+        }
+        let may_be_early = lines_added(at_last, at_end) > 0 || idle_lines(observer) > 0;
+        if may_be_early && at_last.verdict.is_ok() {
+            return Some(Omission::SavesAfterLastLine);
+        }
     }
-    if start.seen.get()? == observer.marks[1].seen.get()? {
-        return Some(Omission::PrintsEarly);
+    if has_overdue_line(observer) || is_one_line_ahead(observer) {
+        return Some(Omission::SavesAfterLine);
     }
-    let may_be_early = lines_added(at_last, at_end) > 0 || idle_lines(observer) > 0;
-    (may_be_early && at_last.verdict.is_ok()).then_some(Omission::SavesAfterLastLine)
+    let are_given = AckTexts::of(observer.recording).are_given();
+    let line = unclear_line(observer, are_given)?;
+    Some(match are_given {
+        true => Omission::SavesAfterLine,
+        false => Omission::UnclearLine(quoted(line)),
+    })
+}
+
+/// The first line whose data may as well belong to earlier lines of another kind. `saved`, `saved`,
+/// `done` looks just like `working`, `working`, `saved`, so only the user can tell them apart.
+fn unclear_line<'a>(observer: &Observer<'a>, are_given: bool) -> Option<&'a str> {
+    let lines = Vec::from_iter(observer.recording.printed());
+    let kinds = Vec::from_iter(lines.iter().map(|line| first_word(line)));
+    let adds_data = |line: usize| adds_data(observer, line);
+    let last_change = (0..lines.len()).rfind(|line| adds_data(*line) != Some(false))?;
+    let mut counts: BTreeMap<&String, usize> = BTreeMap::new();
+    for kind in &kinds {
+        *counts.entry(kind).or_default() += 1;
+    }
+    // No data follows these lines, so their kinds need not stand for any.
+    let trailing = BTreeSet::from_iter(&kinds[last_change + 1..]);
+    let mut waiting = BTreeSet::new();
+    for (line, kind) in kinds.iter().enumerate() {
+        match adds_data(line) {
+            None => waiting.clear(),
+            Some(false) => {
+                let is_greeting = counts[kind] == 1 && !are_given;
+                waiting.extend((!is_greeting && !trailing.contains(kind)).then_some(kind));
+            }
+            Some(true) => {
+                let is_farewell = line == last_change && line > 0 && counts[kind] == 1;
+                if waiting.iter().any(|idle| *idle != kind) || is_farewell && !are_given {
+                    return Some(lines[line]);
+                }
+                waiting.clear();
+            }
+        }
+    }
+    None
+}
+
+/// Whether the data has changed since the previous line. `None` if that was not observed.
+fn adds_data(observer: &Observer<'_>, line: usize) -> Option<bool> {
+    Some(observer.marks[line].seen.get()? != observer.marks[line + 1].seen.get()?)
 }
 
 /// Whether a line reads like an earlier acknowledgement of a save and adds nothing, and its data
@@ -118,10 +170,7 @@ fn has_overdue_line(observer: &Observer<'_>) -> bool {
 /// first line of a kind adds nothing, the second does, and so does the line that follows the last.
 fn is_one_line_ahead(observer: &Observer<'_>) -> bool {
     let kinds = Vec::from_iter(observer.recording.printed().map(kind_of));
-    let adds_data = |line: usize| {
-        let before = observer.marks[line].seen.get()?;
-        Some(before != observer.marks[line + 1].seen.get()?)
-    };
+    let adds_data = |line: usize| adds_data(observer, line);
     let mut first = 0;
     kinds.chunk_by(|one, next| one == next).any(|alike| {
         let (start, next) = (first, first + alike.len());
@@ -132,7 +181,11 @@ fn is_one_line_ahead(observer: &Observer<'_>) -> bool {
     })
 }
 
-/// Lines with the same first word read alike.
-fn first_word(line: &str) -> String {
-    kind_of(line.split_whitespace().next().unwrap_or_default())
+/// Lines with the same first word read alike, and so do all that begin with a number or an ID.
+pub fn first_word(line: &str) -> String {
+    let word = line.split_whitespace().next().unwrap_or_default();
+    match word.contains(char::is_numeric) {
+        true => "0".to_owned(),
+        false => word.to_owned(),
+    }
 }

@@ -232,7 +232,8 @@ impl<'a> Observing<'a> {
         for mark in others.iter().take(2).chain(others.last()) {
             self.look(mark, Cache::Use)?;
         }
-        for mark in others {
+        // From the end, because `late_data` also needs the last line that changes the data.
+        for mark in others.iter().rev() {
             if self.look(mark, Cache::Use)? != at_end {
                 return Ok(false);
             }
