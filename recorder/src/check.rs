@@ -44,6 +44,7 @@ pub(crate) use executor::Executor;
 pub use jobs::Isolation;
 pub(crate) use jobs::{JobRecorder, WITHOUT_NAMESPACES};
 pub(crate) use message::Rejection;
+pub(crate) use observe::{NextRun, NextRunCheck};
 pub(crate) use runner::{CheckRunner, ProgramRun};
 pub use settings::Explore;
 pub(crate) use stale_locks::LockAge;

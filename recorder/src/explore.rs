@@ -102,21 +102,22 @@ pub fn search_from<'a>(
     let fixes = Fixes::verify(recording, options, &checker, &mut outcome);
     checker.keep_matches_of(suppressed_images(&outcome));
     let (explained, mut coverage) = (outcome.explained, outcome.coverage);
-    let later_saves = later_saves.finish()?;
     // The checker has also counted states that were checked ahead, and then not needed.
     let set_aside_at_first = checker.set_aside();
+    let later_saves = later_saves.finish(&explained)?;
     // Second crashes get their share of the time even if the first search used up its own.
     budget.raise_limit(explore.time);
-    let (mut second, left_out, second_fixes) =
-        crash_recoveries(recording, explore, &checker, &explained)?;
+    let (mut second, left_out) = crash_recoveries(recording, explore, &checker, &explained)?;
+    second.failed = second.failed.or(later_saves.failed);
     second.is_complete &= explained.sound.len() < SOUND_MAX;
     let caveats = checker.oracle.caveats(&explained.findings)?;
     // A finding shows that the check can fail.
     let empty = nothing_to_lose(recording, &end, explore, checking)?;
     let blind_check = blind_check.or(empty.filter(|_| explained.findings.is_empty()));
     let blind_check = blind_check.filter(|_| !caveats.left_out.iter().any(sees_nothing));
+    let is_stopped = outcome.checkpoint.is_some() || later_saves.left_out.contains(&Omission::LaterSavesStopped);
+    let resume = is_stopped.then(|| earlier.with(outcome.checkpoint.unwrap_or_default(), wall, later_saves.passed));
     let omissions = (caveats.left_out.into_iter().chain(blind_check))
-        .chain(AckTexts::unmatched(recording).map(Omission::NoAcknowledgement))
         .chain(hidden_states(recording, !old_or_new))
         .chain(unrecorded(recording, checking))
         .chain(left_out)
@@ -152,7 +153,7 @@ pub fn search_from<'a>(
         warnings: caveats.warnings,
         later_saves: later_saves.report,
         shard: Some(options.shard).filter(|shard| *shard != Shard::ALL),
-        ..TestReport::of(recording, &found, profile.name, [&fixes, &second_fixes])
+        ..TestReport::of(recording, &found, profile.name, &fixes)
     };
     checker.verify()?;
     report.add_omissions(omissions);
@@ -163,9 +164,7 @@ pub fn search_from<'a>(
     }
     report.notes.extend(earlier.note());
     Ok(TestResult {
-        resume: outcome
-            .checkpoint
-            .map(|checkpoint| Resume { checkpoint, wall }),
+        resume,
         recording,
         found,
         report,
@@ -210,7 +209,7 @@ fn sees_nothing(omission: &Omission) -> bool {
     )
 }
 
-/// What a limit has kept out of the recording.
+/// What a limit or an option has kept out of the recording.
 fn unrecorded(recording: &Recording, checking: &Checking) -> impl Iterator<Item = Omission> {
     let has_survivors = Note::all_of(recording).any(|note| note == Note::Survivors);
     let runs_again = matches!(checking.later_saves, LaterSaves::Of(_));
@@ -219,6 +218,7 @@ fn unrecorded(recording: &Recording, checking: &Checking) -> impl Iterator<Item 
         .then_some(Omission::Survivors)
         .into_iter()
         .chain(temp_files)
+        .chain(AckTexts::unmatched(recording).map(Omission::NoAcknowledgement))
 }
 
 /// What the recorder could not see. `lines_count`: the check takes printed lines for acknowledgements.

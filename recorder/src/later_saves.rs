@@ -2,9 +2,10 @@
 //! record, a temporary file or a lock, which spoils only the next save.
 //!
 //! The program is run again on a `sample` of crash states, which differ in their `leftovers`; kills
-//! at acknowledgements and interrupted appends come first. `rerun` records each run and crashes it
-//! again, `judge` decides what it has shown, and `describe` makes the finding. All that needs an
-//! observer. Other tests have only the `restarts`, and a written check must save to each log itself.
+//! at acknowledgements and interrupted appends come first. `rerun` records each such *next run*, `judge`
+//! compares what it saves with runs that follow no crash, and `describe` makes the finding. `search` then
+//! crashes the next run anywhere. All that needs an observer. Other tests have only the `restarts`, and
+//! a written check must save to each log itself.
 
 mod describe;
 mod judge;
@@ -12,8 +13,10 @@ mod leftovers;
 mod rerun;
 mod restarts;
 mod sample;
+mod search;
+mod transient;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ffi::OsString;
 use std::ops::ControlFlow;
 use std::sync::Mutex;
@@ -21,7 +24,9 @@ use std::time::Duration;
 
 use afterimage_disk::__private::{appends, torn_logs};
 use afterimage_disk::disk::{Profile, SimFs};
-use afterimage_disk::explain::{CheckError, CheckRequest, Progress, StateChecker, Verdict};
+use afterimage_disk::explain::{
+    CheckError, CheckRequest, Explained, Progress, StateChecker, Verdict,
+};
 use afterimage_disk::recording::{Outline, role};
 
 use crate::check::{Check, Checker, Checking, Comparison, Explore, LaterSaves, LockAge, Trouble};
@@ -29,12 +34,16 @@ use crate::faults::moment;
 use crate::omission::Omission;
 use crate::originals::named;
 use crate::recording::Recording;
-use crate::report::LaterSaveReport;
+use crate::recovery::Recovery;
+use crate::report::{LaterSaveReport, add_new};
 use crate::tmpdir;
+pub(crate) use judge::Pass;
 use judge::{Judge, Outcome, Runs};
 use rerun::{Rerunner, SavingLines, view};
 pub(crate) use restarts::restart_beside_leftovers;
 use sample::{LastEvent, Sampled, Sampler, Tear};
+use search::NextRunSearch;
+use transient::Transients;
 
 const MANUAL: &str = "docs/io-errors.md#after-a-crash";
 
@@ -94,6 +103,10 @@ struct Tested {
     /// A run after a crash has saved nothing that could be compared.
     has_inconclusive_run: bool,
     has_interrupted_search: bool,
+    /// The first run does not survive a crash, and a next run would only show the same causes again.
+    fails_first_crash: bool,
+    failed: Option<Recovery>,
+    passed: BTreeMap<String, Pass>,
     report: LaterSaveReport,
     untested: BTreeSet<Untested>,
     left_out: BTreeSet<Omission>,
@@ -112,6 +125,10 @@ impl Tested {
 pub(crate) struct LaterSaveResult {
     /// `None` if the program is only restarted, in place of a check.
     pub report: Option<LaterSaveReport>,
+    /// The next run that does not survive a second crash.
+    pub failed: Option<Recovery>,
+    /// For [`Resume::next_runs`](crate::Resume).
+    pub passed: BTreeMap<String, Pass>,
     pub left_out: Vec<Omission>,
     /// Failures that match a `--known` text.
     pub known: u64,
@@ -159,8 +176,10 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
     }
 
     /// Tests what is left, in the time that the search of crash states has left.
-    pub fn finish(self) -> Result<LaterSaveResult, Trouble> {
+    pub fn finish(self, first: &Explained) -> Result<LaterSaveResult, Trouble> {
         let mut tested = std::mem::take(&mut *crate::lock(&self.progress));
+        let profile = self.explore.options.profile;
+        tested.fails_first_crash = first.findings.iter().any(|found| found.profile == profile);
         if !self.advance(&mut tested, Duration::MAX)? {
             tested.left_out.insert(Omission::LaterSavesStopped);
         }
@@ -179,6 +198,8 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
         report.not_tested = tested.untested.iter().map(ToString::to_string).collect();
         Ok(LaterSaveResult {
             report: (self.program.is_some() || !tested.untested.is_empty()).then_some(report),
+            failed: tested.failed.filter(|_| !tested.fails_first_crash),
+            passed: tested.passed,
             left_out,
             known: tested.known,
             matched: tested.matched,
@@ -211,12 +232,13 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
         if budget.is_cancelled() || tested.queue.as_ref().is_some_and(VecDeque::is_empty) {
             return Ok(());
         }
-        let profile = self.explore.options.profile;
-        let saving_lines = SavingLines::of(self.checker, self.recording, profile)?;
+        let saving_lines = SavingLines::of(self.checker, self.recording)?;
         if tested.queue.is_none() {
             let data = |acknowledged| view(self.checker, reference(self.checker, acknowledged));
             tested.saves_data = !data(usize::MAX)?.has_data_of(&data(0)?);
-            tested.queue = Some(self.sample(saving_lines)?);
+            let transients = Transients::of(self.recording, self.explore.options.level);
+            tested.left_out.extend(transients.gap());
+            tested.queue = Some(self.sample(&transients, saving_lines)?);
         }
         let mut queue = tested.queue.take().unwrap_or_default();
         if self.next(&mut queue, tested).is_none() {
@@ -233,14 +255,16 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
             runs: &mut runs,
             lock_age: LockAge::AfterReboot,
         };
+        let lines = saving_lines
+            .iter()
+            .flat_map(|lines| [lines.first, lines.last]);
+        let lines = lines.filter_map(|line| recording.printed().nth(line - 1));
+        let search = NextRunSearch::new(checker, recording, lines.collect());
         let mut result = Ok(());
         while let Some(state) = self.next(&mut queue, tested)
             && budget.spent() < until
         {
-            match judge
-                .outcome(state)
-                .map(|outcome| self.count(state, outcome, tested))
-            {
+            match self.test_after(state, &mut judge, &search, tested, until) {
                 Ok(ControlFlow::Continue(())) => drop(queue.pop_front()),
                 Ok(ControlFlow::Break(())) => queue.clear(),
                 Err(stop) => {
@@ -255,13 +279,61 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
         result
     }
 
-    fn sample(&self, saving_lines: Option<SavingLines>) -> Result<VecDeque<Sampled>, Trouble> {
+    /// Compares the next run after one crash, and crashes it. Says whether to go on with other crashes.
+    fn test_after(
+        &self,
+        state: &Sampled,
+        judge: &mut Judge<'_, '_>,
+        search: &NextRunSearch<'_, '_>,
+        tested: &mut Tested,
+        until: Duration,
+    ) -> Result<ControlFlow<()>, Stop> {
+        let key = state.key();
+        let earlier = self.checker.budget.earlier;
+        let earlier = earlier.and_then(|earlier| earlier.next_runs.get(&key));
+        let outcome = match earlier {
+            Some(pass) => Outcome::Passed(*pass),
+            None => judge.outcome(state)?,
+        };
+        // The marks of any other run are no reference.
+        if let Outcome::Passed(pass) = outcome
+            && !tested.fails_first_crash
+        {
+            let (mut gaps, known) = (BTreeSet::new(), self.checker.set_aside());
+            if let Some(run) = judge.runs.recording_after(state) {
+                tested.failed = search.search(&state.crash, run, until, &mut gaps)?;
+            }
+            if tested.failed.is_none() && gaps.is_empty() && self.checker.set_aside() == known {
+                tested.passed.insert(key, pass);
+            }
+            tested.left_out.extend(gaps);
+        }
+        if !matches!(outcome, Outcome::FailsCheck) {
+            add_new(
+                &mut tested.report.starts,
+                [describe::start(self.recording, state)],
+            );
+        }
+        let next = self.count(state, outcome, tested);
+        Ok(if tested.failed.is_some() {
+            ControlFlow::Break(())
+        } else {
+            next
+        })
+    }
+
+    fn sample(
+        &self,
+        transients: &Transients<'_>,
+        saving_lines: Option<SavingLines>,
+    ) -> Result<VecDeque<Sampled>, Trouble> {
         let options = &self.explore.options;
         let outline = Outline::of(self.recording);
         let sampler = Sampler {
             recording: self.recording,
             outline: &outline,
             appends: &appends_to_data(self.recording, &outline),
+            transients,
             profile: options.profile,
             reference: &|acknowledged| reference(self.checker, acknowledged),
         };
@@ -291,20 +363,20 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
         let is_essential = state.last_event <= LastEvent::Append;
         let crash_kind = (state.last_event, state.tear);
         match outcome {
-            Outcome::FailsCheck => (),
+            Outcome::FailsCheck | Outcome::Passed(Pass::SameFiles) => (),
             // That run was compared only with one on the same files, which may lose as much.
-            Outcome::Saved | Outcome::SavedAgain | Outcome::Idle if state.temp_files.is_some() => {}
+            Outcome::Passed(_) if state.temp_files.is_some() => {}
             // A program that fails on these files anyway has no restart that a lock could stop.
             Outcome::CannotRun(Omission::LaterRunFails(_)) if state.temp_files.is_some() => (),
             Outcome::Unlike | Outcome::Differs if let Some(kill) = &state.temp_files => {
                 let names = named(kill.names.iter());
                 tested.left_out.insert(Omission::TempFilesUnlike(names));
             }
-            Outcome::Saved => {
+            Outcome::Passed(Pass::Saved) => {
                 tested.report.tried += 1;
                 tested.with_new_data.insert(crash_kind);
             }
-            Outcome::SavedAgain => {
+            Outcome::Passed(Pass::SavedAgain) => {
                 tested.report.tried += 1;
                 tested
                     .with_old_data
@@ -321,7 +393,7 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
                 tested.has_inconclusive_run = true;
                 tested.untested.insert(Untested::Unlike);
             }
-            Outcome::Idle => tested.has_inconclusive_run = true,
+            Outcome::Passed(Pass::Idle) => tested.has_inconclusive_run = true,
             Outcome::CannotRun(omission) => drop(tested.left_out.insert(omission)),
             Outcome::Hangs(omission) => {
                 tested.left_out.insert(omission);
@@ -380,8 +452,10 @@ fn logs_that_are_only_read(
 
 /// The files without a crash after so many acknowledgements, or at the exit if there are fewer.
 fn reference<'a>(checker: &'a Checker<'_>, acknowledged: usize) -> &'a SimFs {
-    let files = checker.oracle.reference_state(acknowledged);
-    files.expect("only an observer's program is run again")
+    let observer = checker.oracle.observer();
+    observer
+        .expect("only an observer's program is run again")
+        .reference_state(acknowledged)
 }
 
 /// The events that append to a log which a crash state shows.

@@ -74,7 +74,8 @@ pub use mount::{Dir, Mount};
 #[doc(hidden)]
 pub use recovery::{Recovery, SecondCrashes};
 pub use report::{
-    FaultFinding, FaultReport, LaterSaveFinding, LaterSaveReport, Outcome, TestReport, cause,
+    FaultFinding, FaultReport, LaterSaveFinding, LaterSaveReport, LaterSaveStart, Outcome,
+    TestReport, cause,
 };
 #[doc(hidden)]
 pub use report::{Found, ProgramReport, TestResult, set_aside, size, sound_headline};

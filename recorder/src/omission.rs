@@ -219,6 +219,11 @@ pub(crate) enum Omission {
          file over 4 KiB"
     )]
     UnknownTempFiles(String),
+    #[error(
+        "saving after a kill that leaves {first}, and {}: one save creates too many with such a name. A higher --level tries more",
+        plural(*.count - 1, "other file")
+    )]
+    ManyLeftovers { first: String, count: u64 },
     #[error("saving after some crashes: the search was stopped")]
     LaterSavesStopped,
     #[error(
@@ -378,7 +383,7 @@ impl Omission {
             | SkippedLine | RestartUnlike | RefusedAfterFault(_) | UnseenStores | UnknownClasses => Some(GapClass::Blind),
             // A limit of time, memory or findings.
             Unsynced(_) | Survivors | UnknownTempFiles(_) | Memory(_) | RecoveriesTooLarge(_) | RecoveriesFromKills | RecoveriesStopped
-            | LaterSavesStopped | FaultsStopped { .. } | AllFaults(_) | HandlingStopped(_)
+            | LaterSavesStopped | ManyLeftovers { .. } | FaultsStopped { .. } | AllFaults(_) | HandlingStopped(_)
             | UnsyncedAfterFault
             // The program's threads decide which calls it makes in a run.
             | FaultsNotReached { .. } | HandlingNotReached | ShardsDiffer

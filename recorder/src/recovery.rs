@@ -3,6 +3,7 @@
 //!
 //! The user's check usually opens the program's files, which runs the program's recovery. So the
 //! check is run in a recorded directory, and the power is cut at each point of that recording.
+//! `later_saves` has the program's own next run searched in the same way.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -33,7 +34,14 @@ pub struct SecondCrashes {
     pub is_complete: bool,
 }
 
-/// A recovery that does not survive a power cut.
+/// What runs on the files of a first crash.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum SecondRun {
+    Check,
+    Program,
+}
+
+/// A run after a crash that does not survive a second one.
 #[derive(Debug)]
 pub struct Recovery {
     /// The crash that it recovers from.
@@ -44,6 +52,60 @@ pub struct Recovery {
     pub program_events: usize,
     pub recording: Recording,
     pub explained: Explained,
+    pub(crate) run: SecondRun,
+    pub(crate) fixes: Fixes,
+}
+
+/// A run after a crash, with the fields of a [`Recovery`].
+pub(crate) struct Continued {
+    pub run: SecondRun,
+    pub first: Crash,
+    pub program_events: usize,
+    pub recording: Recording,
+}
+
+/// The result of [`Continued::search`].
+pub(crate) struct Searched {
+    pub failed: Option<Recovery>,
+    pub is_stopped: bool,
+    pub gaps: Vec<Omission>,
+    pub checks: u64,
+}
+
+impl Continued {
+    /// `first`: the options of the search of first crashes.
+    pub fn search(self, first: Options, check: &dyn StateChecker) -> Result<Searched, Trouble> {
+        let options = Options {
+            // For the second crash, the most likely disk states are enough.
+            level: Level::Prefixes,
+            then_posix: false,
+            sound_max: 0,
+            // After a kill, the first search has tried the points before the recovery's events.
+            safe_events: self.program_events + usize::from(self.program_events > 0),
+            // The work is already sharded by first crash, so do not shard it again.
+            shard: Shard::ALL,
+            ..first
+        };
+        let mut outcome = search_recording(&self.recording, options, check);
+        trouble_in(outcome.error.take())?;
+        let fixes = Fixes::verify(&self.recording, options, check, &mut outcome);
+        let gaps = outcome.coverage.gaps();
+        Ok(Searched {
+            is_stopped: outcome.checkpoint.is_some(),
+            gaps: gaps
+                .map(|(class, what)| Omission::InRecovery(class, what.clone()))
+                .collect(),
+            checks: outcome.explained.progress.checks,
+            failed: (!outcome.explained.findings.is_empty()).then_some(Recovery {
+                first: self.first,
+                program_events: self.program_events,
+                recording: self.recording,
+                explained: outcome.explained,
+                run: self.run,
+                fixes,
+            }),
+        })
+    }
 }
 
 impl Recovery {
@@ -59,13 +121,13 @@ impl Recovery {
 }
 
 /// Cuts the power in the recovery from each crash in `first.sound`: those that passed the check.
-/// Also returns what was left out, and the fixes for the recovery that failed.
+/// Also returns what was left out.
 pub(crate) fn crash_recoveries(
     recording: &Recording,
     explore: &Explore,
     checker: &Checker<'_>,
     first: &Explained,
-) -> Result<(SecondCrashes, BTreeSet<Omission>, Fixes), Trouble> {
+) -> Result<(SecondCrashes, BTreeSet<Omission>), Trouble> {
     let mut second = SecondCrashes {
         recoveries: 0,
         failed: None,
@@ -75,7 +137,7 @@ pub(crate) fn crash_recoveries(
     let is_on_profile = |(crash, _): &&(Crash, usize)| crash.profile == explore.options.profile;
     let mut crashes = first.sound.iter().filter(is_on_profile).peekable();
     let (Some(_), Some(executor)) = (crashes.peek(), checker.oracle.executor()) else {
-        return Ok((second, BTreeSet::new(), Fixes::default()));
+        return Ok((second, BTreeSet::new()));
     };
     // The files that a recovery starts from are kept in memory.
     let memory = checker.budget.memory.as_ref();
@@ -101,7 +163,6 @@ pub(crate) fn crash_recoveries(
     if !with_kills {
         recorder.left_out.insert(Omission::RecoveriesFromKills);
     }
-    let mut fixes = Fixes::default();
     let mut progress = Progress {
         explaining: false,
         ..first.progress
@@ -118,44 +179,27 @@ pub(crate) fn crash_recoveries(
             continue;
         };
         second.recoveries += 1;
-        let options = Options {
-            // For the second crash, the most likely disk states are enough.
-            level: Level::Prefixes,
-            then_posix: false,
-            sound_max: 0,
-            // After a kill, the first search has tried the points before the recovery's events.
-            safe_events: if is_kill { crash.at + 1 } else { 0 },
-            // The work is already sharded by first crash, so do not shard it again.
-            shard: Shard::ALL,
-            ..explore.options
+        let continued = Continued {
+            run: SecondRun::Check,
+            first: crash.clone(),
+            program_events: if is_kill { crash.at } else { 0 },
+            recording: recovery,
         };
         let second_check = SecondCheck {
             checker,
             promised: *promised,
             before: progress,
         };
-        let mut outcome = search_recording(&recovery, options, &second_check);
-        trouble_in(outcome.error.take())?;
-        fixes = Fixes::verify(&recovery, options, &second_check, &mut outcome);
-        let explained = outcome.explained;
-        if !explained.findings.is_empty() {
-            second.failed = Some(Recovery {
-                first: crash.clone(),
-                program_events: if is_kill { crash.at } else { 0 },
-                recording: recovery,
-                explained,
-            });
+        let searched = continued.search(explore.options, &second_check)?;
+        if searched.failed.is_some() {
+            second.failed = searched.failed;
             break;
         }
-        progress.checks += explained.progress.checks;
-        if !explained.complete && !checker.go_on(&progress) {
+        progress.checks += searched.checks;
+        if searched.is_stopped {
             recorder.left_out.insert(Omission::RecoveriesStopped);
         } else {
-            for (class, what) in outcome.coverage.gaps() {
-                recorder
-                    .left_out
-                    .insert(Omission::InRecovery(class, what.clone()));
-            }
+            recorder.left_out.extend(searched.gaps);
         }
     }
     if recorder.states.misses_syncs() {
@@ -163,16 +207,16 @@ pub(crate) fn crash_recoveries(
     }
     second.is_complete = recorder.left_out.is_empty();
     recorder.states.end()?;
-    Ok((second, recorder.left_out, fixes))
+    Ok((second, recorder.left_out))
 }
 
-fn all_left_out(why: Omission) -> (SecondCrashes, BTreeSet<Omission>, Fixes) {
+fn all_left_out(why: Omission) -> (SecondCrashes, BTreeSet<Omission>) {
     let second = SecondCrashes {
         recoveries: 0,
         failed: None,
         is_complete: false,
     };
-    (second, BTreeSet::from([why]), Fixes::default())
+    (second, BTreeSet::from([why]))
 }
 
 /// Records what the user's check does to the files that a crash of the program left.

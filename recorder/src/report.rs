@@ -29,7 +29,7 @@ use cause::{Cause, with_fixes};
 
 pub(crate) use faults::Change;
 pub use faults::{FaultFinding, FaultReport};
-pub use later_saves::{LaterSaveFinding, LaterSaveReport};
+pub use later_saves::{LaterSaveFinding, LaterSaveReport, LaterSaveStart};
 pub use program::{ProgramReport, sound_headline};
 pub use summary::{set_aside, size};
 
@@ -66,7 +66,7 @@ pub struct TestReport {
     pub posix_only: Vec<Cause>,
     /// Recoveries in which the power was cut a second time.
     pub recoveries: u64,
-    /// The failures after the second power cut.
+    /// The failures after a second crash: in a recovery, or in the program's next run.
     pub second_crash: Vec<Cause>,
     /// The runs of the program after a crash. `None` if there are none, and it appends to no file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -135,13 +135,8 @@ pub enum Outcome {
 
 impl TestReport {
     /// The part of the report that a [`Found`] has. It does not say what was covered. `fixes`: those
-    /// for the first crash, and for the second.
-    pub(crate) fn of(
-        recording: &Recording,
-        found: &Found,
-        profile: &str,
-        fixes: [&Fixes; 2],
-    ) -> Self {
+    /// for the first crash.
+    pub(crate) fn of(recording: &Recording, found: &Found, profile: &str, fixes: &Fixes) -> Self {
         let (on_profile, posix_only) = by_profile(found, profile);
         let progress = &found.explained.progress;
         let failed_recovery = found.second.failed.as_ref();
@@ -157,12 +152,10 @@ impl TestReport {
             checks: progress.checks,
             complete: found.is_complete(),
             profile: profile.to_owned(),
-            causes: with_fixes(recording, &on_profile, fixes[0]),
+            causes: with_fixes(recording, &on_profile, fixes),
             posix_only: Cause::all(recording, &posix_only),
             recoveries: found.second.recoveries,
-            second_crash: failed_recovery.map_or(Vec::new(), |recovery| {
-                Cause::of_recovery(recovery, fixes[1])
-            }),
+            second_crash: failed_recovery.map_or_default(Cause::of_recovery),
             set_aside: found.set_aside,
             suppressed_initial: found.as_before,
             not_exercised: not_exercised.map(str::to_owned).collect(),
@@ -330,7 +323,7 @@ pub struct TestResult<'a> {
     pub recording: &'a Recording,
     pub found: Found,
     pub report: TestReport,
-    /// If the search of first crashes was stopped: what the next one needs to go on.
+    /// If the search was stopped: what the next one needs to go on.
     pub resume: Option<Resume>,
 }
 

@@ -1,9 +1,13 @@
 //! What a stopped search leaves for the next one.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use afterimage_disk::explain::Checkpoint;
+use afterimage_disk::numbers::plural;
 use serde::{Deserialize, Serialize};
+
+use crate::later_saves::Pass;
 
 /// The passed checks of a search that was stopped. They hold only for its recording and its check.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -13,13 +17,25 @@ pub struct Resume {
     /// How long that search took. The way back to where it stopped is not counted against the
     /// time limit, unless it takes longer than this.
     pub wall: Duration,
+    /// The crashes after which the next run has passed.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) next_runs: BTreeMap<String, Pass>,
 }
 
 impl Resume {
+    /// Adds the passes of a later search.
+    pub(crate) fn with(&self, checkpoint: Checkpoint, wall: Duration, mut next_runs: BTreeMap<String, Pass>) -> Resume {
+        next_runs.extend(self.next_runs.clone());
+        Resume { checkpoint, wall, next_runs }
+    }
+
     pub(crate) fn note(&self) -> Option<String> {
         let verdicts = self.checkpoint.verdicts();
-        let states = afterimage_disk::numbers::plural(verdicts, "state");
-        (verdicts > 0)
-            .then(|| format!("resumed with the verdicts of {states} from an earlier search"))
+        let states = plural(verdicts, "state");
+        let and_runs = match self.next_runs.len() as u64 {
+            0 => String::new(),
+            runs => format!(" and {} after a crash", plural(runs, "run")),
+        };
+        (verdicts > 0).then(|| format!("resumed with the verdicts of {states}{and_runs} from an earlier search"))
     }
 }

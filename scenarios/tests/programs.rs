@@ -3,6 +3,7 @@
 //! 1 a bug was found, 2 an error, 3 inconclusive, 130 interrupted.
 #![allow(clippy::disallowed_methods)] // Real programs, real files.
 
+mod acks;
 mod blind;
 mod diagnoses;
 mod disks;
@@ -18,12 +19,14 @@ mod kills;
 mod later_saves;
 mod memory;
 mod network;
+mod next_runs;
 mod observe;
 mod old_or_new;
 mod originals;
 mod patterns;
 mod privacy;
 mod read_only;
+mod real_kills;
 mod recorders;
 mod reports;
 mod restarts;

@@ -26,7 +26,7 @@ use crate::recording::Recording;
 pub(crate) struct Checker<'a> {
     pub oracle: Arc<dyn Oracle<'a> + 'a>,
     pub budget: &'a Budget<'a>,
-    explore: &'a Explore,
+    pub explore: &'a Explore,
     recording: &'a Recording,
     /// How many failures were suppressed because they match a `--known` text.
     set_aside: AtomicU64,
@@ -80,7 +80,8 @@ impl<'a> Checker<'a> {
 
     /// Tries the check on the files as the program left them.
     pub fn begin(&self, files: &SimFs) -> Result<(), Trouble> {
-        let verdict = || self.excusing(files, self.recording.printed().count(), Cache::Bypass);
+        let all = self.recording.printed().count();
+        let verdict = || self.unless_known(files, self.of_oracle(files, all, Cache::Bypass)?);
         self.oracle.begin(files, &verdict)
     }
 
@@ -129,31 +130,34 @@ impl<'a> Checker<'a> {
     }
 
     pub fn verdict(&self, request: &CheckRequest<'_>) -> Result<explain::Verdict, Trouble> {
-        let cache = if request.is_repeat {
-            Cache::Bypass
-        } else {
-            Cache::Use
-        };
         let interval = self.oracle.interval(request.acknowledged, request.events);
-        Ok(match self.excusing(request.disk, interval, cache) {
-            Ok(Ok(())) => explain::Verdict::Pass,
-            Ok(Err(failure)) => explain::Verdict::Fail(failure.message),
-            Err(Halt::Known) => explain::Verdict::Suppressed,
-            Err(Halt::Stopped) => explain::Verdict::Stopped,
-            Err(Halt::Trouble(trouble)) => return Err(trouble),
-        })
+        self.conclude(
+            request.disk,
+            self.of_oracle(request.disk, interval, Cache::of(request)),
+        )
     }
 
-    fn excusing(&self, disk: &SimFs, interval: usize, cache: Cache) -> Result<Verdict, Halt> {
-        let Err(failure) = self.oracle.check(disk, interval, cache)? else {
-            return Ok(Ok(()));
-        };
-        // Slurm ends a job by signalling all its processes, so the signal may have killed the check.
-        if !failure.is_timeout && self.budget.is_cancelled() {
-            return Err(Halt::Stopped);
-        }
-        // `--integrity` accepts a state that is right for fewer acknowledgements.
-        for earlier in (0..interval).take_while(|_| self.explore.integrity) {
+    /// Applies `--known` to a verdict on this state, and gives it the form that a search takes.
+    pub fn conclude(
+        &self,
+        disk: &SimFs,
+        verdict: Result<Verdict, Halt>,
+    ) -> Result<explain::Verdict, Trouble> {
+        Ok(
+            match verdict.and_then(|verdict| self.unless_known(disk, verdict)) {
+                Ok(Ok(())) => explain::Verdict::Pass,
+                Ok(Err(failure)) => explain::Verdict::Fail(failure.message),
+                Err(Halt::Known) => explain::Verdict::Suppressed,
+                Err(Halt::Stopped) => explain::Verdict::Stopped,
+                Err(Halt::Trouble(trouble)) => return Err(trouble),
+            },
+        )
+    }
+
+    /// `--integrity` accepts a state that is right for fewer acknowledgements.
+    fn of_oracle(&self, disk: &SimFs, interval: usize, cache: Cache) -> Result<Verdict, Halt> {
+        let verdict = self.oracle.check(disk, interval, cache)?;
+        for earlier in (0..interval).take_while(|_| verdict.is_err() && self.explore.integrity) {
             if !self.budget.has_time() {
                 return Err(Halt::Stopped);
             }
@@ -161,10 +165,18 @@ impl<'a> Checker<'a> {
                 return Ok(Ok(()));
             }
         }
-        if self.suppresses(disk, |text| failure.mentions(text)) {
-            return Err(Halt::Known);
+        Ok(verdict)
+    }
+
+    fn unless_known(&self, disk: &SimFs, verdict: Verdict) -> Result<Verdict, Halt> {
+        match verdict {
+            // Slurm ends a job by signalling all its processes, so the signal may have killed the check.
+            Err(failure) if !failure.is_timeout && self.budget.is_cancelled() => Err(Halt::Stopped),
+            Err(failure) if self.suppresses(disk, |text| failure.mentions(text)) => {
+                Err(Halt::Known)
+            }
+            verdict => Ok(verdict),
         }
-        Ok(Err(failure))
     }
 }
 

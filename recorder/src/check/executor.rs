@@ -11,6 +11,7 @@ use std::sync::{Mutex, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
 use afterimage_disk::disk::SimFs;
+use afterimage_disk::explain::CheckRequest;
 
 use super::changed::Stamps;
 use super::jobs::{JobRecorder, Jobs};
@@ -72,6 +73,16 @@ pub(crate) struct Restarted {
 pub(crate) enum Cache {
     Use,
     Bypass,
+}
+
+impl Cache {
+    pub fn of(request: &CheckRequest<'_>) -> Self {
+        if request.is_repeat {
+            Cache::Bypass
+        } else {
+            Cache::Use
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq)]

@@ -12,6 +12,7 @@ mod command;
 mod diff;
 mod early;
 mod lines;
+mod next_run;
 mod oracle;
 mod output;
 mod times;
@@ -32,6 +33,7 @@ use crate::recording::Recording;
 pub(super) use command::command;
 pub(super) use diff::lines_added;
 pub(super) use lines::Lines;
+pub(crate) use next_run::{NextRun, NextRunCheck};
 pub(super) use oracle::Observing;
 pub(super) use output::{Output, Outputs};
 use times::without_times;
@@ -222,6 +224,11 @@ impl<'a> Observer<'a> {
         observer.paths.clone_from(&reference.paths);
         observer.reference = Some((reference.clone(), steps));
         Ok(observer)
+    }
+
+    /// The files without a crash after so many acknowledgements, or at the end if there are fewer.
+    pub(crate) fn reference_state(&self, acknowledged: usize) -> &SimFs {
+        &self.marks[acknowledged.min(self.marks.len() - 1)].disk
     }
 
     /// The run without a fault.

@@ -4,6 +4,7 @@ use afterimage_disk::disk::SimFs;
 use afterimage_disk::explain::Finding;
 
 use super::executor::{Cache, Executor};
+use super::observe::Observer;
 use super::{Trouble, Verdict};
 use crate::omission::Omission;
 use crate::recording::Recording;
@@ -36,9 +37,8 @@ pub(crate) trait Oracle<'a>: Send + Sync {
     /// After the search: what limits its verdict.
     fn caveats(&self, findings: &[Finding]) -> Result<Caveats, Trouble>;
 
-    /// The files without a crash after so many acknowledgements, or at the end if there are fewer.
-    /// `None` unless the check compares with them.
-    fn reference_state(&self, _acknowledged: usize) -> Option<&SimFs> {
+    /// `None` unless the check compares with the marks of an observer.
+    fn observer(&self) -> Option<&Observer<'a>> {
         None
     }
 

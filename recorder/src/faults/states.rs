@@ -90,13 +90,6 @@ impl Moment {
         disk
     }
 
-    /// What a power cut leaves that loses as much as the profile permits.
-    pub fn without_unsynced(&self) -> SimFs {
-        let mut crash = Crash::kill(self.profile, self.at);
-        crash.lost_events = self.pending.iter().map(|effect| effect.event).collect();
-        self.after(&crash)
-    }
-
     /// `saved`: events that no crash loses.
     pub(super) fn crashes(
         &self,

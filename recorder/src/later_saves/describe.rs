@@ -11,7 +11,7 @@ use super::sample::{LastEvent, Sampled, Tear};
 use crate::check::LockAge;
 use crate::originals;
 use crate::recording::{Op, Recording};
-use crate::report::LaterSaveFinding;
+use crate::report::{LaterSaveFinding, LaterSaveStart};
 
 pub(super) fn finding(recording: &Recording, state: &Sampled, harmed: &Harmed) -> LaterSaveFinding {
     let state = harmed.kill.as_ref().unwrap_or(state);
@@ -49,17 +49,15 @@ pub(super) fn finding(recording: &Recording, state: &Sampled, harmed: &Harmed) -
         let text = "the restart follows the kill at once. With an older lock, it saves";
         diagnostic.note("note", text);
     }
-    let new = state.leftovers.iter().filter(|(_, how)| how.is_new());
-    let temporary = state.temp_files.iter().flat_map(|kill| &kill.names);
-    let new = temporary.chain(new.map(|(path, _)| path));
-    let new = Vec::from_iter(new.map(String::as_str));
+    let new = left_behind(state);
     let is_in_log = matches!(state.last_event, LastEvent::Append | LastEvent::FirstRecord);
     if !new.is_empty() && (is_kill || !is_in_log) {
         diagnostic.note("left behind", originals::named(new.iter()));
     }
     // A kill may leave half a record too, but then a lock is the likelier cause.
     let of_lock = new.iter().find_map(|path| Remedy::for_lock(path));
-    let of_log = is_in_log.then(|| Remedy::for_torn_append(&state.path));
+    let of_log =
+        (is_in_log && !harmed.ends_with_save).then(|| Remedy::for_torn_append(&state.path));
     let remedy = match loss.harm {
         _ if !is_kill => of_log,
         Harm::Lost | Harm::NoRestart => of_lock.or(of_log),
@@ -80,14 +78,42 @@ pub(super) fn finding(recording: &Recording, state: &Sampled, harmed: &Harmed) -
     }
 }
 
-fn first_crash(recording: &Recording, state: &Sampled) -> Vec<EvidenceLine> {
-    let last = state.crash.at - 1;
-    let operation = match &recording.events[last].op {
+pub(super) fn start(recording: &Recording, state: &Sampled) -> LaterSaveStart {
+    let crash = match state.tear {
+        Tear::None => "a kill that follows",
+        _ => "a power cut that tears",
+    };
+    let mut what = format!("{crash} {}", last_operation(recording, state));
+    let left = left_behind(state);
+    if !left.is_empty() {
+        what += &format!(" and leaves {}", originals::named(left.iter()));
+    }
+    LaterSaveStart {
+        crash: state.crash.to_string(),
+        what,
+    }
+}
+
+fn left_behind(state: &Sampled) -> Vec<&str> {
+    let new = state.leftovers.iter().filter(|(_, how)| how.is_new());
+    let temporary = state.temp_files.iter().flat_map(|kill| &kill.names);
+    temporary
+        .chain(new.map(|(path, _)| path))
+        .map(String::as_str)
+        .collect()
+}
+
+fn last_operation(recording: &Recording, state: &Sampled) -> String {
+    match &recording.events[state.crash.at - 1].op {
         Op::Print { line } => format!("print {}", quoted(line)),
         Op::Rename { from, to } => format!("rename {from} -> {to}"),
         _ if state.last_event == LastEvent::Append => format!("append to {}", state.path),
         op => format!("{} {}", op.kind(), named(&state.path)),
-    };
+    }
+}
+
+fn first_crash(recording: &Recording, state: &Sampled) -> Vec<EvidenceLine> {
+    let last = state.crash.at - 1;
     let torn = match state.tear {
         Tear::Length => "torn: the file ends within it",
         Tear::End | Tear::Start => "torn: not all of its bytes reach the disk",
@@ -101,7 +127,7 @@ fn first_crash(recording: &Recording, state: &Sampled) -> Vec<EvidenceLine> {
     vec![
         EvidenceLine {
             number: Outline::of(recording).steps[last].number,
-            ..EvidenceLine::new(operation, torn)
+            ..EvidenceLine::new(last_operation(recording, state), torn)
         },
         EvidenceLine::new(stop, "the data is still right"),
     ]
@@ -128,19 +154,16 @@ fn restart(Harmed { rerun, loss, .. }: &Harmed) -> Vec<String> {
     steps.push(match loss.ending {
         Ending::Exit => short(&rerun.exit),
         Ending::KillAtFirstSave | Ending::KillAtLastSave => "it is killed".to_owned(),
-        Ending::PowerCutAtLastSave => "the power is cut again".to_owned(),
     });
     steps
 }
 
 /// What follows the command that writes out the first crash.
 fn second_crash_by_hand(Harmed { rerun, loss, .. }: &Harmed) -> Option<(String, String)> {
-    let crash = match loss.ending {
-        Ending::Exit => return None,
-        Ending::KillAtFirstSave | Ending::KillAtLastSave => "kill it",
-        Ending::PowerCutAtLastSave => "cut the power",
-    };
+    if loss.ending == Ending::Exit {
+        return None;
+    }
     let lines = plural(rerun.saves[&loss.ending].lines.len() as u64, "line");
-    let steps = format!("run the program on DIR, {crash} after {lines}, and run the observer");
+    let steps = format!("run the program on DIR, kill it after {lines}, and run the observer");
     Some(("then".to_owned(), steps))
 }

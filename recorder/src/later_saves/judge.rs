@@ -10,36 +10,45 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use afterimage_disk::disk::SimFs;
-use afterimage_disk::explain::{CheckRequest, Verdict};
+use afterimage_disk::explain::{CheckRequest, Crash, Verdict};
 use afterimage_disk::lines::printable;
 use afterimage_disk::recording::quoted;
+use serde::{Deserialize, Serialize};
 
 use super::leftovers::files_of;
-use super::rerun::{Ending, Rerun, Rerunner, view};
+use super::rerun::{Ending, Rerun, Rerunner, Start, view};
 use super::sample::{LastEvent, Sampled, Tear};
 use super::{Stop, reference};
-use crate::check::{Checker, Explore, LockAge};
+use crate::check::{Checker, Explore, LockAge, NextRun};
 use crate::faults::{Saved, Saves};
 use crate::omission::Omission;
 use crate::recording::Recording;
-use crate::temp_files::Kill;
 
 pub(super) enum Outcome {
     /// The state is wrong before any further save. The search of crash states reports it.
     FailsCheck,
-    Saved,
-    /// Nothing is missing, but the run has saved data that was there already.
-    SavedAgain,
+    Passed(Pass),
     Harmed(Box<Harmed>),
     /// No loss is proved, but the run saves other data than a control that always saves the same.
     Differs,
     /// The run has no control, skips an ID, or has a loss that does not recur.
     Unlike,
-    /// There is no save to compare.
-    Idle,
     CannotRun(Omission),
     /// Each further run would take as long.
     Hangs(Omission),
+}
+
+/// A stopped search stores this, so the names are part of its format.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Pass {
+    Saved,
+    /// Nothing is missing, but the run has saved data that was there already.
+    SavedAgain,
+    /// There is no save to compare.
+    Idle,
+    /// Only a second crash can tell the state from one without a crash.
+    SameFiles,
 }
 
 pub(super) struct Harmed {
@@ -48,6 +57,8 @@ pub(super) struct Harmed {
     /// The kill that does the harm without the tear of the sampled crash, if it does.
     pub kill: Option<Sampled>,
     pub works_after_exit: bool,
+    /// The last operation before the crash has completed a save, so no record is torn.
+    pub ends_with_save: bool,
     pub lock_age: LockAge,
 }
 
@@ -74,10 +85,32 @@ pub(super) enum Harm {
     NoRestart,
 }
 
-/// The runs so far, by the hash of the files that they started on, the age of their locks, the kill
-/// whose temporary files they found, and their number among such runs. A control is often a state of
-/// the sample too.
-pub(super) type Runs = BTreeMap<(u64, LockAge, Option<usize>, Round), Arc<Rerun>>;
+/// The runs so far.
+#[derive(Default)]
+pub(super) struct Runs {
+    all: BTreeMap<RunKey, Arc<Rerun>>,
+    /// The recording of the latest first run after a crash, with that crash.
+    latest: Option<(Crash, NextRun)>,
+}
+
+impl Runs {
+    /// `None` if that run has failed.
+    pub fn recording_after(&self, state: &Sampled) -> Option<&NextRun> {
+        let (crash, run) = self.latest.as_ref()?;
+        (*crash == state.crash).then_some(run)
+    }
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct RunKey {
+    /// The hash of the files that it starts on.
+    image: u64,
+    lock_age: LockAge,
+    /// The number of events before its crash. A control has none.
+    crash_at: Option<usize>,
+    has_temp_files: bool,
+    round: Round,
+}
 
 /// The number of a run among those on the same files, from 0.
 type Round = usize;
@@ -114,7 +147,7 @@ impl<'a> Judge<'a, '_> {
                 Err(trouble @ Stop::Trouble(_)) => return Err(trouble),
             }
         }
-        if matches!(outcome, Outcome::Saved | Outcome::SavedAgain)
+        if matches!(outcome, Outcome::Passed(Pass::Saved | Pass::SavedAgain))
             && let Some(harmed) = self.harm_of_fresh_locks(state)?
         {
             return Ok(Outcome::Harmed(harmed));
@@ -126,8 +159,8 @@ impl<'a> Judge<'a, '_> {
     /// fail, but not report a save that it skips. Waiting is slow, so only one kill is tried like that
     /// for the locks in the directory, and one for the temporary files.
     fn harm_of_fresh_locks(&mut self, state: &Sampled) -> Result<Option<Box<Harmed>>, Stop> {
-        let is_tried = self.runs.keys().any(|(_, age, kill, _)| {
-            *age == LockAge::Fresh && kill.is_some() == state.temp_files.is_some()
+        let is_tried = self.runs.all.keys().any(|key| {
+            key.lock_age == LockAge::Fresh && key.has_temp_files == state.temp_files.is_some()
         });
         let has_locks = match &state.temp_files {
             Some(kill) => kill.leaves_lock(),
@@ -155,6 +188,10 @@ impl<'a> Judge<'a, '_> {
             Verdict::Stopped => return Err(Stop::OutOfTime),
             _ => return Ok(Outcome::FailsCheck),
         }
+        if state.is_only_unsynced {
+            self.after_crash(state, /* round */ 0)?;
+            return Ok(Outcome::Passed(Pass::SameFiles));
+        }
         let origins = self.origins(state)?;
         if let Some(origin) = origins.first() {
             let control = self.control(origin, /* round */ 0)?;
@@ -166,7 +203,7 @@ impl<'a> Judge<'a, '_> {
         }
         let rerun = self.after_crash(state, /* round */ 0)?;
         if self.lock_age == LockAge::Fresh && !rerun.has_succeeded {
-            return Ok(Outcome::Idle);
+            return Ok(Outcome::Passed(Pass::Idle));
         }
         let mut found = None;
         if self.may_have_destroyed(&rerun)? {
@@ -207,6 +244,7 @@ impl<'a> Judge<'a, '_> {
             rerun,
             kill: None,
             works_after_exit: std::ptr::eq(control_files, self.at_exit()),
+            ends_with_save: state.tear == Tear::None && self.is_about_data(state)?,
             lock_age: self.lock_age,
         })))
     }
@@ -298,7 +336,7 @@ impl<'a> Judge<'a, '_> {
         let Some((origin, other_origins)) = origins.split_first() else {
             // No clean exit leaves the data of an early acknowledgement.
             return Ok(Comparison::Decided(match state.last_event {
-                LastEvent::Acknowledgement => Outcome::Saved,
+                LastEvent::Acknowledgement => Outcome::Passed(Pass::Saved),
                 _ => Outcome::Unlike,
             }));
         };
@@ -338,11 +376,11 @@ impl<'a> Judge<'a, '_> {
         } else if is_unlike {
             Outcome::Differs
         } else if self.saves_old_data(control.at_exit())? && self.is_about_data(state)? {
-            Outcome::SavedAgain
+            Outcome::Passed(Pass::SavedAgain)
         } else if !control.saves.values().any(Saves::changes_data) {
-            Outcome::Idle
+            Outcome::Passed(Pass::Idle)
         } else {
-            Outcome::Saved
+            Outcome::Passed(Pass::Saved)
         }))
     }
 
@@ -445,53 +483,49 @@ impl<'a> Judge<'a, '_> {
     }
 
     fn control(&mut self, files: &SimFs, round: Round) -> Result<Arc<Rerun>, Stop> {
-        self.run(
-            files,
-            round,
-            /* retries */ false,
-            LockAge::AfterReboot,
-            /* kill */ None,
-        )
+        let start = Start {
+            disk: files,
+            lock_age: LockAge::AfterReboot,
+            crash: None,
+        };
+        self.run(&start, round)
     }
 
-    /// A user tries again after an error. The failed save may have buried the torn record, so that
-    /// the next one makes the damage visible.
     fn after_crash(&mut self, state: &Sampled, round: Round) -> Result<Arc<Rerun>, Stop> {
-        self.run(
-            &state.disk,
-            round,
-            /* retries */ state.tear != Tear::None,
-            self.lock_age,
-            state.temp_files.as_ref(),
-        )
+        let start = Start {
+            disk: &state.disk,
+            lock_age: self.lock_age,
+            crash: Some(state),
+        };
+        self.run(&start, round)
     }
 
-    fn run(
-        &mut self,
-        files: &SimFs,
-        round: Round,
-        retries: bool,
-        lock_age: LockAge,
-        kill: Option<&Kill>,
-    ) -> Result<Arc<Rerun>, Stop> {
-        let key = (
-            files.image_hash(),
-            lock_age,
-            kill.map(|kill| kill.at),
+    fn run(&mut self, start: &Start<'_>, round: Round) -> Result<Arc<Rerun>, Stop> {
+        let key = RunKey {
+            image: start.disk.image_hash(),
+            lock_age: start.lock_age,
+            crash_at: start.crash.map(|state| state.crash.at),
+            has_temp_files: start.crash.is_some_and(|state| state.temp_files.is_some()),
             round,
-        );
-        if let Some(known) = self.runs.get(&key) {
+        };
+        if let Some(known) = self.runs.all.get(&key) {
             return Ok(known.clone());
         }
         let mut limit = self.explore.check_limit;
         // A program may wait for some time before it takes over a stale lock.
-        if !std::ptr::eq(files, self.at_exit()) {
-            let successes = self.runs.values().filter(|run| run.has_succeeded);
+        if !std::ptr::eq(start.disk, self.at_exit()) {
+            let successes = self.runs.all.values().filter(|run| run.has_succeeded);
             let usual = successes.map(|run| run.duration).min().unwrap_or_default();
             limit = limit.saturating_add(usual).saturating_mul(2);
         }
-        let rerun = Arc::new(self.rerunner.run(files, limit, retries, lock_age, kill)?);
-        self.runs.insert(key, rerun.clone());
+        let (rerun, recorded) = self.rerunner.run(start, limit)?;
+        if let Some(state) = start.crash
+            && (round, start.lock_age) == (0, LockAge::AfterReboot)
+        {
+            self.runs.latest = rerun.has_succeeded.then(|| (state.crash.clone(), recorded));
+        }
+        let rerun = Arc::new(rerun);
+        self.runs.all.insert(key, rerun.clone());
         Ok(rerun)
     }
 }
@@ -520,9 +554,10 @@ fn comparable<'r>(
 ) -> impl Iterator<Item = (Ending, &'r Saves, &'r Saves)> {
     rerun.saves.iter().filter_map(|(ending, ours)| {
         let theirs = control.saves.get(ending)?;
-        let data = &theirs.end.view;
-        let is_durable = *ending != Ending::PowerCutAtLastSave
-            || data.has_data_of(&control.saves[&Ending::KillAtLastSave].end.view);
-        (data.is_readable() && is_durable).then_some((*ending, ours, theirs))
+        theirs
+            .end
+            .view
+            .is_readable()
+            .then_some((*ending, ours, theirs))
     })
 }

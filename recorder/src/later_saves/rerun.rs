@@ -1,22 +1,25 @@
 //! Runs the program on a state, and observes what it has saved.
 //!
 //! Most databases write a checkpoint from memory when they exit, which repairs what a kill would
-//! have lost. So the run is recorded, and is also observed as a second crash would leave it.
+//! have lost. So the run is recorded, and is also observed at its first and its last save.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::time::Duration;
 
-use afterimage_disk::disk::{Profile, SimFs};
+use afterimage_disk::disk::SimFs;
+use afterimage_disk::recording::FileNames;
 
 use super::leftovers::{Files, files_of};
+use super::sample::{Sampled, Tear};
 use super::{Stop, reference};
-use crate::check::{Checker, Executor, Explore, LockAge, ProgramRun, Trouble, View};
-use crate::faults::{Point, Saves, moment, moments};
+use crate::check::{Checker, Executor, Explore, LockAge, NextRun, ProgramRun, Trouble, View};
+use crate::faults::{Point, Saves, moments};
 use crate::omission::Omission;
 use crate::recording::{End, Recording};
 use crate::state_recorder::{Recorded, StateRecorder};
 use crate::temp_files::Kill;
+use crate::tmpdir;
 
 /// How a run ends. The order is that of the comparisons.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,8 +27,6 @@ pub(super) enum Ending {
     Exit,
     KillAtFirstSave,
     KillAtLastSave,
-    /// It loses all that is not synced.
-    PowerCutAtLastSave,
 }
 
 /// The first and the last acknowledgement at which the recorded run's data has changed, from 1.
@@ -33,20 +34,12 @@ pub(super) enum Ending {
 pub(super) struct SavingLines {
     pub first: usize,
     pub last: usize,
-    /// Whether the data at `last` survives a power cut. If not, the search of crash states reports
-    /// the missing sync, and a later save would only show it again.
-    is_durable: bool,
 }
 
 impl SavingLines {
     /// `None` if the program prints nothing. If no line changes the data, the last one is taken.
-    pub fn of(
-        checker: &Checker<'_>,
-        recording: &Recording,
-        profile: Profile,
-    ) -> Result<Option<Self>, Stop> {
-        let after_lines = after_lines(recording);
-        let all = after_lines.len();
+    pub fn of(checker: &Checker<'_>, recording: &Recording) -> Result<Option<Self>, Stop> {
+        let all = recording.printed().count();
         if all == 0 {
             return Ok(None);
         }
@@ -61,13 +54,37 @@ impl SavingLines {
         };
         let first = find_change(&mut (1..=all))?;
         let last = find_change(&mut (1..=all).rev())?;
-        let at_last = moment(recording, profile, after_lines[last - 1]).map_err(Trouble::Play)?;
-        let synced = view(checker, &at_last.without_unsynced())?;
-        Ok(Some(SavingLines {
-            first,
-            last,
-            is_durable: synced.has_data_of(&data(last)?),
-        }))
+        Ok(Some(SavingLines { first, last }))
+    }
+}
+
+/// What a run starts from.
+pub(super) struct Start<'s> {
+    pub disk: &'s SimFs,
+    pub lock_age: LockAge,
+    /// `None` for a control.
+    pub crash: Option<&'s Sampled>,
+}
+
+impl Start<'_> {
+    fn temp_files(&self) -> Option<&Kill> {
+        self.crash?.temp_files.as_ref()
+    }
+
+    /// The number of the recorded run's events that the new recording begins with.
+    fn earlier_events(&self) -> usize {
+        // A recording can't continue with files that the run does not get.
+        let is_in_tmpdir = |path: &str| tmpdir::contains(path) && path != tmpdir::NAME;
+        let gets_all = self.temp_files().is_some()
+            || !self
+                .disk
+                .entries()
+                .iter()
+                .any(|entry| is_in_tmpdir(&entry.path));
+        let kill = self
+            .crash
+            .filter(|state| state.tear == Tear::None && gets_all);
+        kill.map_or(0, |state| state.crash.at)
     }
 }
 
@@ -114,7 +131,7 @@ pub(super) struct Rerunner<'a, 'c> {
 struct Attempt {
     run: ProgramRun,
     lines: Vec<String>,
-    recording: Recording,
+    recorded: NextRun,
 }
 
 impl<'a, 'c> Rerunner<'a, 'c> {
@@ -154,47 +171,42 @@ impl<'a, 'c> Rerunner<'a, 'c> {
         self.states.end()
     }
 
-    /// With `retries`, a run that fails is repeated on the files that it has left, within the same
-    /// `limit`. Like a check, a run may go on for one `--check-limit` after the end of the search.
-    pub fn run(
-        &mut self,
-        disk: &SimFs,
-        limit: Duration,
-        retries: bool,
-        lock_age: LockAge,
-        kill: Option<&Kill>,
-    ) -> Result<Rerun, Stop> {
+    /// A user tries again after an error. So a run that fails on a torn write is repeated on the files that
+    /// it has left, within the same `limit`: it may have buried the record, so that the next save shows the damage.
+    /// Like a check, a run may go on for one `--check-limit` after the end of the search.
+    pub fn run(&mut self, from: &Start<'_>, limit: Duration) -> Result<(Rerun, NextRun), Stop> {
         let budget = self.checker.budget;
-        let start = view(self.checker, disk)?;
+        let start = view(self.checker, from.disk)?;
+        let retries = from.crash.is_some_and(|state| state.tear != Tear::None);
         let overrun = budget.limit_of_repeat(self.explore.check_limit);
         let overrun = overrun.ok_or(Stop::OutOfTime)?;
         let allowed = limit.min(budget.left().saturating_add(overrun));
         let has_timed_out = |run: &ProgramRun| run.end == Some(End::Stopped);
-        let mut attempt = self.attempt(disk, allowed, lock_age, kill)?;
+        let mut attempt = self.attempt(from, allowed)?;
         let mut first_exit = None;
         if retries && !self.has_succeeded(&attempt.run) && !has_timed_out(&attempt.run) {
             let left = self.endings(&attempt)?.remove(0).disk;
             let first = attempt.run;
-            attempt = self.attempt(
-                &left,
-                allowed.saturating_sub(first.duration),
-                lock_age,
-                kill,
-            )?;
+            let again = Start {
+                disk: &left,
+                ..*from
+            };
+            attempt = self.attempt(&again, allowed.saturating_sub(first.duration))?;
             attempt.run.duration += first.duration;
             first_exit = Some(first.ending);
         }
         if has_timed_out(&attempt.run) && allowed < limit {
             return Err(Stop::OutOfTime);
         }
-        Ok(Rerun {
+        let rerun = Rerun {
             saves: self.saves(&attempt, &start)?,
             has_succeeded: self.has_succeeded(&attempt.run),
             has_timed_out: has_timed_out(&attempt.run),
             exit: attempt.run.ending,
             first_exit,
             duration: attempt.run.duration,
-        })
+        };
+        Ok((rerun, attempt.recorded))
     }
 
     fn has_succeeded(&self, run: &ProgramRun) -> bool {
@@ -203,21 +215,22 @@ impl<'a, 'c> Rerunner<'a, 'c> {
         end.is_some_and(|end| *end != End::Stopped && is_usual(end))
     }
 
-    fn attempt(
-        &mut self,
-        disk: &SimFs,
-        limit: Duration,
-        lock_age: LockAge,
-        kill: Option<&Kill>,
-    ) -> Result<Attempt, Stop> {
+    fn attempt(&mut self, from: &Start<'_>, limit: Duration) -> Result<Attempt, Stop> {
+        let earlier_events = from.earlier_events();
+        let names = (earlier_events > 0).then(|| FileNames::at(self.recording, earlier_events));
         let (program, recording) = (self.program, self.recording);
         let ((run, seen_at), changes) = self.executor.alone(|| {
-            self.states
-                .record(disk, /* names */ None, lock_age, kill, |dir, runner| {
+            self.states.record(
+                from.disk,
+                names.as_ref(),
+                from.lock_age,
+                from.temp_files(),
+                |dir, runner| {
                     let output = dir.output().map_err(Trouble::Play)?;
                     let run = runner.program(program, recording, dir.path(), &output, limit)?;
                     Ok((run, runner.seen(dir.path()).display().to_string()))
-                })
+                },
+            )
         })?;
         // The signal that cancels the search may have killed the program.
         if self.checker.budget.is_cancelled() {
@@ -230,14 +243,19 @@ impl<'a, 'c> Rerunner<'a, 'c> {
         }
         let unseen = "ptrace did not see all that it did".to_owned();
         let changes = changes.ok_or(Stop::LeftOut(Omission::LaterSavesUnrecorded(unseen)))?;
-        let recording = changes.alone(self.recording);
-        let lines = recording
-            .printed()
-            .map(|line| line.replace(&seen_at, "DIR"));
+        let recorded = NextRun {
+            recording: match earlier_events {
+                0 => changes.alone(self.recording),
+                _ => changes.after(self.recording.until(earlier_events)),
+            },
+            earlier_events,
+            acknowledged: from.crash.map_or(0, |state| state.acknowledged),
+        };
+        let lines = recorded.recording.printed().skip(recorded.earlier_lines());
         Ok(Attempt {
             run,
-            lines: lines.collect(),
-            recording,
+            lines: lines.map(|line| line.replace(&seen_at, "DIR")).collect(),
+            recorded,
         })
     }
 
@@ -265,7 +283,11 @@ impl<'a, 'c> Rerunner<'a, 'c> {
 
     /// The files that each ending leaves, those of the exit first.
     fn endings(&self, attempt: &Attempt) -> Result<Vec<Left>, Trouble> {
-        let after_lines = after_lines(&attempt.recording);
+        let (recording, earlier_lines) = (
+            &attempt.recorded.recording,
+            attempt.recorded.earlier_lines(),
+        );
+        let after_lines = after_lines(recording).split_off(earlier_lines);
         let mut wanted = Vec::new();
         if let Some(lines) = self.saving_lines
             && self.has_succeeded(&attempt.run)
@@ -276,23 +298,17 @@ impl<'a, 'c> Rerunner<'a, 'c> {
             let after = |line: usize| after_lines[last_index.saturating_sub(all - line)];
             wanted.push((Ending::KillAtFirstSave, after(lines.first)));
             wanted.push((Ending::KillAtLastSave, after(lines.last)));
-            if lines.is_durable {
-                wanted.push((Ending::PowerCutAtLastSave, after(lines.last)));
-            }
         }
-        wanted.push((Ending::Exit, attempt.recording.events.len()));
+        wanted.push((Ending::Exit, recording.events.len()));
         let points = wanted.iter().map(|(_, at)| *at);
-        let moments = moments(&attempt.recording, self.explore.options.profile, points);
+        let moments = moments(recording, self.explore.options.profile, points);
         let mut all = Vec::new();
         for (moment, &(ending, _)) in moments.map_err(Trouble::Play)?.zip(&wanted) {
             let moment = moment.map_err(Trouble::Play)?;
             all.push(Left {
                 ending,
-                printed: moment.acknowledged,
-                disk: match ending {
-                    Ending::PowerCutAtLastSave => moment.without_unsynced(),
-                    _ => moment.disk,
-                },
+                printed: moment.acknowledged - earlier_lines,
+                disk: moment.disk,
             });
         }
         all.sort_by_key(|left| left.ending);

@@ -13,6 +13,7 @@ use afterimage_disk::disk::{Kind, SimFs};
 use afterimage_disk::recording::{Existing, Node, role};
 
 use super::leftovers::{Files, files_of};
+use super::transient::Transients;
 use crate::check::{Budget, Check, Checking, Comparison, Executor, Explore, LaterSaves, Trouble};
 use crate::faults::moment;
 use crate::omission::Omission;
@@ -63,7 +64,8 @@ pub(crate) fn restart_beside_leftovers(
     budget: &Budget<'_>,
 ) -> Result<Restarts, Trouble> {
     let mut restarts = Restarts::default();
-    let leftovers = leftovers(recording, explore, checking);
+    let transients = Transients::of(recording, explore.options.level);
+    let leftovers = leftovers(recording, &transients, explore, checking);
     let Some(first) = leftovers.first() else {
         return Ok(restarts);
     };
@@ -78,6 +80,7 @@ pub(crate) fn restart_beside_leftovers(
             return Ok(restarts);
         }
     };
+    restarts.omissions.extend(transients.gap());
     let check = Check::Restart(program.to_vec());
     let is_old_or_new = checking.comparison == Some(Comparison::OldOrNew);
     let initial = files_of(&prepare(recording, explore.options.profile).map_err(Trouble::Play)?);
@@ -158,14 +161,21 @@ fn runnable<'c>(
 }
 
 /// The locks come first.
-fn leftovers(recording: &Recording, explore: &Explore, checking: &Checking) -> Vec<Leftover> {
+fn leftovers(
+    recording: &Recording,
+    transients: &Transients<'_>,
+    explore: &Explore,
+    checking: &Checking,
+) -> Vec<Leftover> {
     // With an observer, the whole test of later saves covers them.
     if matches!(checking.comparison, Some(Comparison::Observe { .. })) {
         return Vec::new();
     }
     let is_only_restarted =
         checking.comparison.is_none() && matches!(explore.check, Check::Restart(_));
-    let mut all = on_recorded_disk(recording);
+    let mut identities = BTreeSet::new();
+    let mut all = transients.created.clone();
+    all.retain(|(path, _)| identities.insert(transients.identity(path)));
     // Such a search runs the program on each crash state anyway.
     all.retain(|(path, _)| tmpdir::contains(path) || !is_only_restarted);
     all.retain(|(path, _)| !checking.is_in_cache(path));
@@ -217,39 +227,6 @@ fn is_renamed(recording: &Recording, path: &str) -> bool {
         Op::Exchange { a, b } => a == path || b == path,
         _ => false,
     })
-}
-
-/// The first entry of each role that the program creates and removes again, with the event that creates it.
-fn on_recorded_disk(recording: &Recording) -> Vec<(&str, usize)> {
-    let mut removed = BTreeSet::new();
-    let mut created = Vec::new();
-    for (index, event) in recording.events.iter().enumerate().rev() {
-        match &event.op {
-            Op::Unlink { path } | Op::RemoveDir { path } => drop(removed.insert(&**path)),
-            Op::Rename { from, to } => {
-                // A lock may be prepared under another name.
-                if removed.contains(&**to) && is_lock(to) {
-                    created.push((&**to, index));
-                }
-                removed.insert(from);
-            }
-            Op::Create { path, .. }
-            | Op::CreateDir { path, .. }
-            | Op::Symlink { path, .. }
-            | Op::Fifo { path, .. }
-            | Op::Socket { path, .. }
-            | Op::Link { path, .. }
-                if removed.contains(&**path) =>
-            {
-                created.push((&**path, index));
-            }
-            _ => (),
-        }
-    }
-    created.reverse();
-    let mut roles = BTreeSet::new();
-    created.retain(|(path, _)| roles.insert(role(path)));
-    created
 }
 
 /// The roles of the lasting files that the recorded run has created or changed.

@@ -1,9 +1,8 @@
 //! Chooses the crashes after which the program is run again.
 //!
-//! A run of the program costs much more than a check, so the sample is small. It has kills at
-//! acknowledgements, and crashes that interrupt one operation and keep all earlier ones. Crashes
-//! that leave the same kind of files have the same [`Signature`], and only the first is taken.
-//! Some more kills follow if the program has temporary files.
+//! A run of the program costs much more than a check. So these are only kills, and crashes that tear
+//! one operation and keep all earlier ones. Crashes that leave the same kind of files have the same
+//! [`Signature`], and only the first is taken. Some more kills follow if the program has temporary files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -13,16 +12,13 @@ use afterimage_disk::explain::{Crash, Effect};
 use afterimage_disk::recording::{By, Outline, role};
 
 use super::leftovers::{Files, Leftover, files_of, leftovers};
+use super::transient::{Identity, Transients};
 use crate::faults::{Moment, moment, moments};
 use crate::recording::{Op, Recording};
 use crate::temp_files::{self, Kill};
 
 const SECTOR: u64 = 512;
 const PAGE: u64 = 4096;
-/// At most this many kinds of operation are interrupted.
-const KINDS_MAX: usize = 48;
-/// At most this many crashes interrupt an operation.
-const CRASHES_MAX: usize = 12;
 /// A record may take two writes, so this many appends are interrupted at each end of the run.
 const APPENDS_AT_EACH_END: usize = 2;
 
@@ -65,11 +61,19 @@ pub(super) struct Sampled {
     pub before: SimFs,
     pub after: SimFs,
     pub leftovers: Vec<(String, Leftover)>,
+    /// The program has these files at an acknowledgement too, but there it has synced more.
+    pub is_only_unsynced: bool,
     /// Set if the crash is tried for the temporary files that it leaves.
     pub temp_files: Option<Kill>,
 }
 
 impl Sampled {
+    /// Tells it from the other crashes of its recording.
+    pub fn key(&self) -> String {
+        let beside = if self.temp_files.is_some() { " temp" } else { "" };
+        format!("{}{beside}", self.crash)
+    }
+
     /// A kill at the same crash point.
     pub fn without_tear(&self) -> Sampled {
         Sampled {
@@ -96,8 +100,9 @@ enum Phase {
 /// Crashes with the same signature are taken to have the same effect on the next run.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Signature {
-    /// Each path is a [`role`].
-    leftovers: BTreeSet<(String, Leftover)>,
+    leftovers: BTreeSet<(Identity, Leftover)>,
+    /// A kill leaves whole files, which the next run may trust although they are not synced.
+    is_kill: bool,
     /// The reader of a log treats each kind of damaged end in its own way.
     end_of_log: Option<(Tear, Phase)>,
     /// In a log that has its full length from the start, an overwrite may leave half a record.
@@ -105,16 +110,25 @@ struct Signature {
 }
 
 impl Signature {
-    fn of(state: &Sampled, phase: Phase, follows_overwrite: bool) -> Self {
+    fn of(
+        state: &Sampled,
+        transients: &Transients<'_>,
+        phase: Phase,
+        follows_overwrite: bool,
+    ) -> Self {
         let leftovers = state.leftovers.iter();
         let end_of_log = match (state.last_event, state.tear) {
             (LastEvent::Acknowledgement | LastEvent::Other, _) => None,
+            _ if state.is_only_unsynced => None,
             // Zeros do not depend on the record or on its place.
             (_, Tear::Zeros) => Some((Tear::Zeros, Phase::Early)),
             (_, tear) => Some((tear, phase)),
         };
         Signature {
-            leftovers: leftovers.map(|(path, how)| (role(path), *how)).collect(),
+            leftovers: leftovers
+                .map(|(path, how)| (transients.identity(path), *how))
+                .collect(),
+            is_kill: state.tear == Tear::None,
             end_of_log,
             follows_overwrite,
         }
@@ -126,6 +140,9 @@ impl Signature {
 struct OperationKind {
     is_append: bool,
     shape: u32,
+    file: Identity,
+    /// The transient entries that exist after it.
+    beside: BTreeSet<Identity>,
     stack: Option<u32>,
     crosses: [bool; 2],
 }
@@ -135,6 +152,7 @@ pub(super) struct Sampler<'a> {
     pub outline: &'a Outline,
     /// The events that append to a log.
     pub appends: &'a BTreeSet<usize>,
+    pub transients: &'a Transients<'a>,
     pub profile: Profile,
     /// The files without a crash after so many acknowledgements, or at the end if there are fewer.
     pub reference: &'a dyn Fn(usize) -> &'a SimFs,
@@ -146,7 +164,6 @@ impl Sampler<'_> {
     pub fn sample(&self, saves: &[usize]) -> io::Result<Vec<Sampled>> {
         let mut interrupted = self.interrupted_operations()?;
         put_in_order(&mut interrupted);
-        interrupted.truncate(CRASHES_MAX);
         let kills = self.kills_at_acknowledgements(saves).into_iter();
         let mut all = Vec::from_iter(kills.chain(interrupted));
         for kill in temp_files::kills(self.recording) {
@@ -174,6 +191,7 @@ impl Sampler<'_> {
             after: disk.fork(),
             leftovers: leftovers(&files_of(&disk), &at_exit, &at_exit),
             disk,
+            is_only_unsynced: false,
             temp_files: Some(kill),
         })
     }
@@ -207,10 +225,12 @@ impl Sampler<'_> {
                 before: disk.fork(),
                 after: disk.fork(),
                 leftovers,
+                is_only_unsynced: false,
                 temp_files: None,
             };
             if signatures.insert(Signature::of(
                 &kill,
+                self.transients,
                 Phase::Early,
                 /* follows_overwrite */ false,
             )) {
@@ -235,11 +255,9 @@ impl Sampler<'_> {
                 let states = self.crashes_between(&before, &after).into_iter();
                 let is_write = matches!(self.recording.events[before.at].op, Op::Write { .. });
                 let is_overwrite = is_write && self.outline.steps[before.at].in_place;
-                chosen.extend(
-                    states.filter(|state| {
-                        signatures.insert(Signature::of(state, *phase, is_overwrite))
-                    }),
-                );
+                chosen.extend(states.filter(|state| {
+                    signatures.insert(Signature::of(state, self.transients, *phase, is_overwrite))
+                }));
             }
             previous = Some(after);
         }
@@ -249,15 +267,23 @@ impl Sampler<'_> {
     /// The events to interrupt: the first operation of each kind, and some more appends.
     fn operations(&self) -> BTreeMap<usize, Phase> {
         let mut kinds: BTreeMap<OperationKind, Vec<usize>> = BTreeMap::new();
-        for event in 0..self.recording.events.len() {
-            if let Some(kind) = self.kind_of(event) {
+        let mut existing: BTreeMap<Identity, &str> = BTreeMap::new();
+        let mut created = self.transients.created.iter().peekable();
+        for (event, recorded) in self.recording.events.iter().enumerate() {
+            if let Op::Unlink { path } | Op::RemoveDir { path } | Op::Rename { from: path, .. } =
+                &recorded.op
+            {
+                existing.retain(|_, other| other != path);
+            }
+            if let Some((path, _)) = created.next_if(|(_, at)| *at == event) {
+                existing.insert(self.transients.identity(path), path);
+            }
+            if let Some(kind) = self.kind_of(event, existing.keys().cloned().collect()) {
                 kinds.entry(kind).or_default().push(event);
             }
         }
-        let mut kinds = Vec::from_iter(kinds);
-        kinds.sort_by_key(|(kind, events)| (!kind.is_append, events[0]));
         let mut chosen = BTreeMap::new();
-        for (kind, events) in kinds.into_iter().take(KINDS_MAX) {
+        for (kind, events) in kinds {
             let mut early_count = 1;
             if kind.is_append {
                 early_count = APPENDS_AT_EACH_END;
@@ -271,7 +297,7 @@ impl Sampler<'_> {
     }
 
     /// `None` for an event that leaves nothing half done.
-    fn kind_of(&self, index: usize) -> Option<OperationKind> {
+    fn kind_of(&self, index: usize, beside: BTreeSet<Identity>) -> Option<OperationKind> {
         let event = &self.recording.events[index];
         let crosses = match &event.op {
             // The order in which mapped pages were recorded is arbitrary, so only their last one counts.
@@ -291,6 +317,8 @@ impl Sampler<'_> {
         Some(OperationKind {
             is_append: self.appends.contains(&index),
             shape: self.outline.steps[index].shape,
+            file: self.transients.identity(&self.outline.steps[index].path),
+            beside,
             stack: event.stack,
             crosses,
         })
@@ -302,7 +330,7 @@ impl Sampler<'_> {
     }
 
     /// The different states that a crash in one operation leaves, except those that the program
-    /// also has at an acknowledgement.
+    /// also has at an acknowledgement, with as much synced.
     fn crashes_between(&self, before: &Moment, after: &Moment) -> Vec<Sampled> {
         let at_last = files_of((self.reference)(after.acknowledged));
         let at_next = files_of((self.reference)(after.acknowledged + 1));
@@ -316,7 +344,11 @@ impl Sampler<'_> {
             let files = files_of(&disk);
             // The profile's rules may have kept or lost the whole write.
             let is_tear_void = tear != Tear::None && untorn.contains(&files);
-            if is_tear_void || seen.contains(&files) {
+            let is_only_unsynced = tear == Tear::None
+                && files == at_next
+                && files != at_last
+                && self.is_synced_next(after.at);
+            if is_tear_void || seen.contains(&files) && !is_only_unsynced {
                 continue;
             }
             states.push(Sampled {
@@ -329,11 +361,19 @@ impl Sampler<'_> {
                 before: before.disk.fork(),
                 after: after.disk.fork(),
                 leftovers: leftovers(&files, &at_last, &at_next),
+                is_only_unsynced,
                 temp_files: None,
             });
             seen.push(files);
         }
         states
+    }
+
+    /// Whether the program syncs between this moment and its next acknowledgement or its exit.
+    fn is_synced_next(&self, at: usize) -> bool {
+        let later = self.recording.events[at..].iter().map(|event| &event.op);
+        let mut of_save = later.take_while(|op| !op.is_print());
+        of_save.any(|op| matches!(op, Op::Sync { .. } | Op::SyncDir { .. } | Op::SyncAll))
     }
 
     /// `at_next`: the files at the acknowledgement that follows the event.

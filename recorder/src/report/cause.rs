@@ -9,7 +9,7 @@ use afterimage_disk::recording::{Outline, Recording, named};
 use serde::{Deserialize, Serialize};
 
 use super::add_new;
-use crate::recovery::Recovery;
+use crate::recovery::{Recovery, SecondRun};
 
 /// One cause of failed checks: a [`Finding`], with its operations as text.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -74,16 +74,27 @@ impl Cause {
         with_fixes(recording, found, &Fixes::default())
     }
 
-    pub(super) fn of_recovery(recovery: &Recovery, fixes: &Fixes) -> Vec<Self> {
-        let first = match recovery.of_kill() {
-            Some((last, next)) => format!(
-                "the program is killed after {last}; the check recovers from operation {next} on"
-            ),
-            None => "after a first power cut, the check recovers:".to_owned(),
+    pub(super) fn of_recovery(recovery: &Recovery) -> Vec<Self> {
+        let (place, action) = match recovery.run {
+            SecondRun::Check => ("during recovery, ", "the check recovers"),
+            SecondRun::Program => ("in the run after a crash, ", "the program runs again"),
         };
-        let mut all = with_fixes(&recovery.recording, &recovery.explained.findings, fixes);
+        let first = match recovery.of_kill() {
+            Some((last, next)) => {
+                format!("the program is killed after {last}; {action} from operation {next} on")
+            }
+            None if recovery.first.is_kill() && recovery.run == SecondRun::Program => {
+                format!("after a kill, {action}:")
+            }
+            None => format!("after a first power cut, {action}:"),
+        };
+        let mut all = with_fixes(
+            &recovery.recording,
+            &recovery.explained.findings,
+            &recovery.fixes,
+        );
         for diagnostic in all.iter_mut().flat_map(|cause| &mut cause.diagnostic) {
-            diagnostic.title.insert_str(0, "during recovery, ");
+            diagnostic.title.insert_str(0, place);
             diagnostic.evidence.insert(0, EvidenceLine::new(&first, ""));
         }
         all

@@ -12,11 +12,24 @@ use super::add_new;
 pub struct LaterSaveReport {
     /// After how many crashes the program was run again, and its saves were compared.
     pub tried: u64,
+    /// The crashes after which the program was run again.
+    #[serde(default)]
+    pub starts: Vec<LaterSaveStart>,
     /// The saves that were not tested, with the reasons. A search is complete without them: gaps
     /// are in the report's coverage.
     pub not_tested: Vec<String>,
     /// The test of later saves ends at its first finding, but each shard may have one.
     pub findings: Vec<LaterSaveFinding>,
+}
+
+/// A crash after which the program was run again.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LaterSaveStart {
+    /// The crash, as `replay --crash` takes it.
+    pub crash: String,
+    /// The crash and what it leaves, in words.
+    pub what: String,
 }
 
 /// A crash that leaves correct data, after which the program's next run loses what it saves.
@@ -41,6 +54,7 @@ impl LaterSaveReport {
     /// Adds the report of another shard.
     pub(super) fn merge(&mut self, other: LaterSaveReport) {
         self.tried = self.tried.saturating_add(other.tried);
+        add_new(&mut self.starts, other.starts);
         add_new(&mut self.not_tested, other.not_tested);
         for finding in other.findings {
             let is_like =

@@ -64,11 +64,8 @@ impl ProgramReport<'_> {
     }
 
     fn report(&self) -> TestReport {
-        let fixes = [
-            &Fixes::of_syncs(&self.found.explained, self.profile)
-                .with_suppressed(self.found.set_aside > 0),
-            &Fixes::default(),
-        ];
+        let fixes = &Fixes::of_syncs(&self.found.explained, self.profile)
+            .with_suppressed(self.found.set_aside > 0);
         TestReport {
             restarts: self.restarts,
             shard: Some(self.shard),

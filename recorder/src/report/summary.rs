@@ -214,6 +214,12 @@ impl TestReport {
         for what in self.coverage.iter().flat_map(|it| &it.extras_left_out) {
             add("Optional, and left out", what);
         }
+        for start in self.later_saves.iter().flat_map(|later| &later.starts) {
+            add(
+                "Run again",
+                &format!("after {} (--crash {})", start.what, start.crash),
+            );
+        }
         if self.recoveries > 0 {
             let recoveries = match self.recoveries {
                 1 => "1 recovery".to_owned(),

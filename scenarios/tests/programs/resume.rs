@@ -8,6 +8,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::Shell;
 use super::reports::assert_has;
+use super::restarts::REPLACE;
 use crate::machine::recorder;
 
 /// Counts its runs, and interrupts the command at the seventh, which is past the probes. It reads the command's messages from
@@ -192,4 +193,28 @@ fn an_old_or_new_search_of_a_release_resumes_under_its_own_rule() {
         assert_eq!(report["complete"], true);
         assert!(report["notes"].to_string().contains("--allow-backups"));
     }
+}
+
+#[test]
+fn a_search_that_is_stopped_among_the_next_runs_goes_on_with_the_rest() {
+    require!(recorder());
+    // Counts the runs beside the temporary file, and interrupts the command at the second.
+    let count = "echo >> \"$RUNS\"; [ \"$(wc -l < \"$RUNS\")\" != 2 ] || { kill -INT $PPID; until grep -q stopping <&3; do :; done; }";
+    let shell = super::restarts::shell("cat log", &format!("if [ -e t ]; then {count}; fi; {REPLACE}; echo saved"));
+    shell.run_expecting("mkdir runs state", 0);
+    let run = |options: &str, status| {
+        let command = format!(
+            "export RUNS=$PWD/runs/n AFTERIMAGE_NO_NAMESPACES=1; exec afterimage test --jobs 1 --allow-write runs \
+             --copy log --observe ./show --json - {options} -- ./program 2> runs/log 3< runs/log"
+        );
+        let report = shell.json(&command, status);
+        (report, fs::read(shell.path().join("runs/n")).unwrap().len())
+    };
+    let (stopped, first) = run("", 130);
+    let (resumed, second) = run(&format!("--resume {}", stopped["resume_file"]), 0);
+    let (whole, third) = run("", 0);
+    assert_has(&resumed["notes"].to_string(), &["after a crash from an earlier search"]);
+    assert_eq!(resumed["later_saves"], whole["later_saves"]);
+    assert_eq!(resumed["complete"], true);
+    assert!(second - first < third - second);
 }

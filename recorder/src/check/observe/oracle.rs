@@ -115,12 +115,8 @@ impl<'a> Oracle<'a> for Observing<'a> {
         Ok(caveats)
     }
 
-    fn reference_state(&self, acknowledged: usize) -> Option<&SimFs> {
-        let marks = &self.observer.marks;
-        marks
-            .get(acknowledged)
-            .or(marks.last())
-            .map(|mark| &mark.disk)
+    fn observer(&self) -> Option<&Observer<'a>> {
+        Some(&self.observer)
     }
 
     fn may_end_with(&self, verdict: &Verdict, interval: usize) -> bool {

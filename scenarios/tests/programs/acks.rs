@@ -1,0 +1,78 @@
+//! Which lines are acknowledgements. Where they may stand for data that comes later, the test is blind.
+
+use afterimage_prerequisites::require;
+
+use super::reports::assert_has;
+use super::restarts::{OBSERVE, REPLACE, shell, test};
+use super::{Shell, recorders};
+use crate::machine::recorder;
+
+const ONLY_FIRST_RUN: &str = "--observe ./show --no-later-saves";
+
+/// Prints these words, and saves before each that has a `+`.
+fn printing(words: &str) -> Shell {
+    let lines = words.split(' ').map(|word| match word.strip_prefix('+') {
+        Some(word) => format!("{REPLACE}; echo {word}"),
+        None => format!("echo {word}"),
+    });
+    shell("cat log", &Vec::from_iter(lines).join("\n"))
+}
+
+#[test]
+fn data_that_may_belong_to_earlier_lines_is_a_blind_gap() {
+    require!(recorder());
+    for (words, unclear) in [
+        ("saved saved +done", "done"),
+        ("saved +done", "done"),
+        ("+saved +saved +closed", "closed"),
+        ("+saved +closed bye", "closed"),
+        ("saved +flushed saved +flushed", "flushed"),
+    ] {
+        let program = printing(words);
+        let (text, _) = test(&program, ONLY_FIRST_RUN, 3);
+        assert_has(&text, &[&format!("the line \"{unclear}\""), "--ack"]);
+        // If those are the acknowledgements, the data is late. If only the other is, it is not.
+        test(&program, &format!("{ONLY_FIRST_RUN} --ack saved"), 3);
+    }
+    let both = format!("{ONLY_FIRST_RUN} --ack saved --ack done");
+    test(&printing("saved saved +done"), &both, 3);
+    test(&printing("+saved +saved +done"), &both, 0);
+    test(&printing("working working +saved"), &format!("{ONLY_FIRST_RUN} --ack saved"), 0);
+}
+
+#[test]
+fn lines_that_leave_no_doubt_need_no_option() {
+    require!(recorder());
+    for words in [
+        "+saved done",
+        "hello +saved +saved done",
+        "+put +deleted +put",
+        "+commit changed +commit changed",
+        "+4fa1 +b77c",
+    ] {
+        test(&printing(words), ONLY_FIRST_RUN, 0);
+    }
+}
+
+#[test]
+fn other_lines_promise_nothing_in_any_run() {
+    require!(recorder());
+    let program = format!("{}; echo saved", REPLACE.replace("sync .", "echo renamed; sync ."));
+    let shell = shell("cat log", &program);
+    test(&shell, ONLY_FIRST_RUN, 1);
+    for recorder in recorders() {
+        let (_, report) = test(&shell, &format!("{OBSERVE} --ack saved --recorder {recorder}"), 0);
+        assert_eq!(report["coverage"]["acknowledgements"], 1);
+        assert_ne!(report["later_saves"]["tried"], 0);
+    }
+    shell.run_expecting("afterimage record --ack saved --copy log -o r.rec -- ./program", 0);
+    let explore = format!("afterimage explore r.rec --level 1 {OBSERVE} --require-complete");
+    shell.run_expecting(&format!("{explore} --faults eio"), 0);
+}
+
+#[test]
+fn a_text_that_no_line_has_is_a_blind_gap() {
+    require!(recorder());
+    let (text, _) = test(&printing("+saved"), &format!("{ONLY_FIRST_RUN} --ack saved --ack svaed"), 3);
+    assert_has(&text, &["no line that has the text \"svaed\""]);
+}
