@@ -37,7 +37,11 @@ fn data_that_may_belong_to_earlier_lines_is_a_blind_gap() {
     let both = format!("{ONLY_FIRST_RUN} --ack saved --ack done");
     test(&printing("saved saved +done"), &both, 3);
     test(&printing("+saved +saved +done"), &both, 0);
-    test(&printing("working working +saved"), &format!("{ONLY_FIRST_RUN} --ack saved"), 0);
+    test(
+        &printing("working working +saved"),
+        &format!("{ONLY_FIRST_RUN} --ack saved"),
+        0,
+    );
 }
 
 #[test]
@@ -57,15 +61,25 @@ fn lines_that_leave_no_doubt_need_no_option() {
 #[test]
 fn other_lines_promise_nothing_in_any_run() {
     require!(recorder());
-    let program = format!("{}; echo saved", REPLACE.replace("sync .", "echo renamed; sync ."));
+    let program = format!(
+        "{}; echo saved",
+        REPLACE.replace("sync .", "echo renamed; sync .")
+    );
     let shell = shell("cat log", &program);
     test(&shell, ONLY_FIRST_RUN, 1);
     for recorder in recorders() {
-        let (_, report) = test(&shell, &format!("{OBSERVE} --ack saved --recorder {recorder}"), 0);
+        let (_, report) = test(
+            &shell,
+            &format!("{OBSERVE} --ack saved --recorder {recorder}"),
+            0,
+        );
         assert_eq!(report["coverage"]["acknowledgements"], 1);
         assert_ne!(report["later_saves"]["tried"], 0);
     }
-    shell.run_expecting("afterimage record --ack saved --copy log -o r.rec -- ./program", 0);
+    shell.run_expecting(
+        "afterimage record --ack saved --copy log -o r.rec -- ./program",
+        0,
+    );
     let explore = format!("afterimage explore r.rec --level 1 {OBSERVE} --require-complete");
     shell.run_expecting(&format!("{explore} --faults eio"), 0);
 }
@@ -73,6 +87,10 @@ fn other_lines_promise_nothing_in_any_run() {
 #[test]
 fn a_text_that_no_line_has_is_a_blind_gap() {
     require!(recorder());
-    let (text, _) = test(&printing("+saved"), &format!("{ONLY_FIRST_RUN} --ack saved --ack svaed"), 3);
+    let (text, _) = test(
+        &printing("+saved"),
+        &format!("{ONLY_FIRST_RUN} --ack saved --ack svaed"),
+        3,
+    );
     assert_has(&text, &["no line that has the text \"svaed\""]);
 }

@@ -12,7 +12,10 @@ use crate::machine::recorder;
 fn second_crash(shell: &Shell, options: &str) -> (String, Value) {
     let (text, report) = test(shell, &format!("{OBSERVE} {options}"), 1);
     assert_eq!(report["causes"], json!([]), "{text}");
-    assert_has(&text, &["in the run after a crash, ", "the program runs again"]);
+    assert_has(
+        &text,
+        &["in the run after a crash, ", "the program runs again"],
+    );
     (text, report)
 }
 
@@ -20,7 +23,8 @@ fn second_crash(shell: &Shell, options: &str) -> (String, Value) {
 fn wiping(is_old: &str) -> Shell {
     let wipe = format!("wipe() {{ if {is_old}; then : > old; sync old; fi; rm old; }}");
     let save = "ln log old; { echo \"$data\"; echo new; } > t; sync t; mv t log; sync .";
-    let program = format!("{wipe}; data=$(cat log); [ ! -e old ] || wipe; {save}; wipe; echo saved");
+    let program =
+        format!("{wipe}; data=$(cat log); [ ! -e old ] || wipe; {save}; wipe; echo saved");
     shell("cat log", &program)
 }
 
@@ -34,7 +38,10 @@ fn a_recovery_is_killed_before_the_next_save() {
         assert_eq!(found["kill"], true);
         let (file, crash) = (&report["recovery_file"], &found["crash"]);
         let replay = format!("afterimage replay {file} --crash {crash} --into left");
-        wrong.run_expecting(&format!("{replay} && [ -e left/log ] && [ ! -s left/log ]"), 0);
+        wrong.run_expecting(
+            &format!("{replay} && [ -e left/log ] && [ ! -s left/log ]"),
+            0,
+        );
     }
     test(&wiping("! [ old -ef log ]"), OBSERVE, 0);
     let (_, known) = test(&wiping("true"), &format!("{OBSERVE} --known=-old"), 0);
@@ -78,7 +85,10 @@ fn the_next_run_of_a_silent_program_is_crashed_too() {
     let program = |sync: &str| {
         let repair = format!("{records} > t; {}; {sync} t; mv t log; sync .", add("t"));
         let is_whole = format!("{records} | cmp -s - log");
-        let program = format!("if {is_whole}; then {}; sync log; else {repair}; fi", add("log"));
+        let program = format!(
+            "if {is_whole}; then {}; sync log; else {repair}; fi",
+            add("log")
+        );
         shell(&format!("{records} | tr -d ' '"), &program)
     };
     second_crash(&program(":"), "--profile xfs");
@@ -90,7 +100,8 @@ fn a_long_next_run_is_searched_wherever_it_is_unlike_the_first() {
     require!(recorder());
     let program = |compact: &str| {
         let start = "[ ! -e t ] || crashed=yes; data=$(cat log)";
-        let saves = "for i in $(seq 24); do echo $i > t; sync t; mv t count; sync .; echo saved; done";
+        let saves =
+            "for i in $(seq 24); do echo $i > t; sync t; mv t count; sync .; echo saved; done";
         let program = format!("{start}; {saves}; [ -z \"$crashed\" ] || {{ {compact}; }}");
         shell("cat log count 2> /dev/null || :", &program)
     };
@@ -109,12 +120,21 @@ fn a_lock_is_tried_even_if_a_scratch_file_has_a_name_like_it() {
     assert_eq!(report["later_saves"]["findings"][0]["kind"], "no-restart");
     assert_has(&test(&program(3, ""), "--old-or-new", 3).0, &["leaves b1"]);
     let (text, report) = test(&program(3, "-p"), &format!("{OBSERVE} --verbose"), 0);
-    assert_has(&text, &["Run again: after a kill that follows", "and leaves b1"]);
-    assert_has(&report["later_saves"]["starts"].to_string(), &["leaves a1", "leaves b1"]);
+    assert_has(
+        &text,
+        &["Run again: after a kill that follows", "and leaves b1"],
+    );
+    assert_has(
+        &report["later_saves"]["starts"].to_string(),
+        &["leaves a1", "leaves b1"],
+    );
     // The cap shows, so that `--require-complete` does not pass.
     for options in [OBSERVE, "--old-or-new"] {
         let (text, _) = test(&program(4, ""), options, 3);
-        assert_has(&text, &["Not tested: saving after a kill that leaves b1", "--level"]);
+        assert_has(
+            &text,
+            &["Not tested: saving after a kill that leaves b1", "--level"],
+        );
     }
 }
 
@@ -124,7 +144,8 @@ fn a_lock_is_tried_beside_each_operation_that_it_guards() {
     // Only the second of two like replacements is made under the lock, and only both leftovers do harm.
     let program = |harm: &str| {
         let start = format!("if [ -e busy ] && [ -e t ]; then {harm}; fi");
-        let saves = format!("{REPLACE}; echo saved; mkdir -p busy; {REPLACE}; rmdir busy; echo saved");
+        let saves =
+            format!("{REPLACE}; echo saved; mkdir -p busy; {REPLACE}; rmdir busy; echo saved");
         shell("cat log", &format!("{start}; {saves}"))
     };
     test(&program("exit 1"), OBSERVE, 1);

@@ -23,12 +23,21 @@ fn guards() -> Vec<(String, String)> {
         (take, format!("rmdir {name}"))
     };
     let none = || (String::new(), String::new());
-    vec![none(), none(), none(), lock("lock", "-p"), lock("lock4f2a", "-p"), lock("lock", ""), lock("lock4f2a", "")]
+    vec![
+        none(),
+        none(),
+        none(),
+        lock("lock", "-p"),
+        lock("lock4f2a", "-p"),
+        lock("lock", ""),
+        lock("lock4f2a", ""),
+    ]
 }
 
 /// How a program recovers, and how it saves. The last three are wrong.
 fn stores() -> Vec<(String, String)> {
-    let if_torn = |repair: &str| format!("if ! echo \"$memory\" | cmp -s - data; then {repair}; fi");
+    let if_torn =
+        |repair: &str| format!("if ! echo \"$memory\" | cmp -s - data; then {repair}; fi");
     let linked = |wipe: &str| {
         let save = format!("ln data old; {REPLACE}; {wipe}; rm old");
         (format!("if [ -e old ]; then {wipe}; rm old; fi"), save)
@@ -38,20 +47,34 @@ fn stores() -> Vec<(String, String)> {
         (if_torn(REPLACE), HALVES.to_owned()),
         linked(&format!("[ old -ef data ] || {{ {WIPE}; }}")),
         (String::new(), HALVES.to_owned()),
-        (if_torn("echo \"$memory\" > data; $SYNC data"), HALVES.to_owned()),
+        (
+            if_torn("echo \"$memory\" > data; $SYNC data"),
+            HALVES.to_owned(),
+        ),
         linked(WIPE),
     ]
 }
 
 fn programs() -> impl Strategy<Value = String> {
-    let parts = (select(guards()), select(stores()), 1..=2, prop::bool::weighted(0.15));
-    parts.prop_map(|((take, release), (recover, save), saves, saves_at_close)| {
-        let next = "n=$(echo \"$memory\" | wc -l); memory=$(echo \"$memory\"; echo \"<$n>\")";
-        let (save, close) = if saves_at_close { (":", format!("{REPLACE}; echo done")) } else { (&*save, String::new()) };
-        let saves = format!("for i in $(seq {saves}); do {next}; {save}; echo saved $n; done");
-        let open = format!("#!/bin/sh\nset -e\n{take}\nmemory=$({RECORDS})");
-        [open, recover, saves, close, release].join("\n")
-    })
+    let parts = (
+        select(guards()),
+        select(stores()),
+        1..=2,
+        prop::bool::weighted(0.15),
+    );
+    parts.prop_map(
+        |((take, release), (recover, save), saves, saves_at_close)| {
+            let next = "n=$(echo \"$memory\" | wc -l); memory=$(echo \"$memory\"; echo \"<$n>\")";
+            let (save, close) = if saves_at_close {
+                (":", format!("{REPLACE}; echo done"))
+            } else {
+                (&*save, String::new())
+            };
+            let saves = format!("for i in $(seq {saves}); do {next}; {save}; echo saved $n; done");
+            let open = format!("#!/bin/sh\nset -e\n{take}\nmemory=$({RECORDS})");
+            [open, recover, saves, close, release].join("\n")
+        },
+    )
 }
 
 /// Runs the program on a copy of `from` for each operation, and returns the directories that differ. Each
@@ -98,11 +121,15 @@ fn a_program_passes_exactly_if_it_survives_any_two_real_kills() {
     let result = TestRunner::new(config).run(&programs(), |program| {
         let shell = Shell::new();
         shell.script("program", &program);
-        let prepare = "mkdir -p run/files; echo saved 0 > run/acks; echo '<0>' | tee data > run/files/data";
+        let prepare =
+            "mkdir -p run/files; echo saved 0 > run/acks; echo '<0>' | tee data > run/files/data";
         shell.run_expecting(prepare, 0);
-        let survives = kill_everywhere(&shell, "run")
-            .is_some_and(|dirs| dirs.iter().all(|dir| kill_everywhere(&shell, dir).is_some()));
-        let options = format!("--copy data --level 1 --jobs 1 --require-complete --observe \"{RECORDS}\"");
+        let survives = kill_everywhere(&shell, "run").is_some_and(|dirs| {
+            dirs.iter()
+                .all(|dir| kill_everywhere(&shell, dir).is_some())
+        });
+        let options =
+            format!("--copy data --level 1 --jobs 1 --require-complete --observe \"{RECORDS}\"");
         let output = shell.run(&format!("SYNC=sync afterimage test {options} -- ./program"));
         let report = String::from_utf8_lossy(&output.stdout);
         // Lines before their save are a blind gap, and all else is a finding.
@@ -111,7 +138,10 @@ fn a_program_passes_exactly_if_it_survives_any_two_real_kills() {
             false if program.contains("echo done") => &[1, 3],
             false => &[1],
         };
-        prop_assert!(expected.contains(&output.status.code().unwrap()), "{program}\n{report}");
+        prop_assert!(
+            expected.contains(&output.status.code().unwrap()),
+            "{program}\n{report}"
+        );
         Ok(())
     });
     if let Err(error) = result {

@@ -97,7 +97,11 @@ pub fn late_data(observer: &Observer<'_>) -> Option<Omission> {
     }
     let are_given = AckTexts::of(observer.recording).are_given();
     let line = unclear_line(observer, are_given)?;
-    Some(if are_given { Omission::SavesAfterLine } else { Omission::UnclearLine(quoted(line)) })
+    Some(if are_given {
+        Omission::SavesAfterLine
+    } else {
+        Omission::UnclearLine(quoted(line))
+    })
 }
 
 /// The first line whose data may as well belong to earlier lines of another kind. `saved`, `saved`,
@@ -181,5 +185,9 @@ fn is_one_line_ahead(observer: &Observer<'_>) -> bool {
 /// Lines with the same first word read alike, and so do all that begin with a number or an ID.
 pub fn first_word(line: &str) -> String {
     let word = line.split_whitespace().next().unwrap_or_default();
-    if word.contains(char::is_numeric) { "0".to_owned() } else { word.to_owned() }
+    if word.contains(char::is_numeric) {
+        "0".to_owned()
+    } else {
+        word.to_owned()
+    }
 }

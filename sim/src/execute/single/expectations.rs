@@ -184,23 +184,26 @@ impl Single {
 
     /// A member's log may wait before any operation fails, to leave room for a snapshot.
     fn may_keep_room(&self) -> bool {
-        let free = (self.up.as_ref()).and_then(|up| up.fs.free_space(Path::new(DIR)));
+        let free = || (self.up.as_ref()).and_then(|up| up.fs.free_space(Path::new(DIR)));
         let is_short = |(free, files): (u64, FileSizes)| {
             is_short_of_room(free, files.bytes_of(""), self.plan.cluster.segment_bytes)
         };
         self.ledger.is_some()
             && self.is_space_limited
-            && free.zip(FileSizes::read(&self.disk)).is_some_and(is_short)
+            && free().zip(FileSizes::read(&self.disk)).is_some_and(is_short)
     }
 
     pub(super) fn expect_done(&mut self, task: Task, step: Step) {
-        let keeps_room = (task, step) == (Task::Writer, Step::Stalled) && self.may_keep_room();
+        // The writer decides to wait some steps before it says so, and space may return in between.
+        self.attempt_may_keep_room |= task == Task::Writer && self.may_keep_room();
+        let keeps_room = (task, step) == (Task::Writer, Step::Stalled) && self.attempt_may_keep_room;
         self.found_disk_full |= keeps_room;
         let Some(up) = &mut self.up else { return };
         let may_lack_space = keeps_room || (self.found_disk_full && self.attempt_may_fail);
         if task == Task::Writer && step != Step::Ran {
             // The next attempt begins.
             self.attempt_may_fail = self.is_space_limited || up.may_have_lent_reserve();
+            self.attempt_may_keep_room = false;
         }
         let problem = match (task, step) {
             (Task::Writer, Step::Stalled) if !may_lack_space => Some(format!(

@@ -123,6 +123,8 @@ struct Single {
     is_space_limited: bool,
     /// The writer's present attempt may have met a full disk or a failure. Only then may it stall.
     attempt_may_fail: bool,
+    /// During that attempt, the disk had too little room for a new segment and a snapshot.
+    attempt_may_keep_room: bool,
     /// The operations that an injected error has failed so far.
     failed_ops: u64,
     armed_enospc: ArmedEnospc,
@@ -183,6 +185,7 @@ impl Single {
             had_io_error: false,
             is_space_limited: false,
             attempt_may_fail: false,
+            attempt_may_keep_room: false,
             failed_ops: 0,
             armed_enospc: ArmedEnospc::default(),
             checks_causes: false,
