@@ -1,6 +1,7 @@
 //! What the wording of a finding starts from: the names of events, and the state of the files.
 
 use super::crash::Effect;
+use super::events::changes_content;
 use super::finding::Finding;
 use crate::disk::Part;
 use crate::recording::origin::Origin;
@@ -38,6 +39,20 @@ impl<'a> Teller<'a> {
 
     pub fn fatal_op(&self, found: &Finding) -> Option<&Op> {
         found.fatal.map(|fatal| &self.recording.events[fatal].op)
+    }
+
+    /// Whether the event changes the bytes or the length of the file at `path`.
+    pub fn changes(&self, event: usize, path: &str) -> bool {
+        changes_content(&self.recording.events[event].op)
+            && *self.outline.steps[event].path == *path
+    }
+
+    /// Whether the file at `path` is changed between the event `first` and the next acknowledgement.
+    pub fn is_changed_again(&self, path: &str, first: usize) -> bool {
+        let events = &self.recording.events;
+        (first..events.len())
+            .take_while(|event| !events[*event].op.is_print())
+            .any(|event| self.changes(event, path))
     }
 
     /// Each damaged file, and how the crash leaves it.

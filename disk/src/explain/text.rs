@@ -379,7 +379,31 @@ impl Teller<'_> {
             "cause",
             format!("the files of the new directory {path} are not synced"),
         );
-        let files = Vec::from_iter(directory.files.iter().map(|index| &findings[*index]));
+        let mut files = Vec::from_iter(directory.files.iter().map(|index| &findings[*index]));
+        let mut sentences = Vec::new();
+        // The earliest deadline also does for each other file that is complete by then.
+        while let Some(first) = (0..files.len()).min_by_key(|at| files[*at].missing[0].before) {
+            let deadline = files[first].missing[0].before;
+            let is_ready = |found: &Finding| {
+                let sync = &found.missing[0];
+                sync.after < deadline && self.is_complete_in(path, &sync.path, deadline)
+            };
+            if is_ready(files[first]) && files.iter().filter(|found| is_ready(found)).count() > 1 {
+                let ready = Vec::from_iter(files.extract_if(.., |found| is_ready(found)));
+                sentences.push(self.syncs_of_files(path, &ready, deadline));
+            } else {
+                sentences.push(self.syncs(files.remove(first)));
+            }
+        }
+        let mut text = sentences.join(". Also ") + ". Do so in each such directory";
+        for index in &directory.entries {
+            text += &format!(". Also {}", self.syncs(&findings[*index]));
+        }
+        add_sync_note(it, text, is_verified);
+    }
+
+    /// One sentence for the syncs of files in `directory` that are complete before `deadline`.
+    fn syncs_of_files(&self, directory: &str, files: &[&Finding], deadline: usize) -> String {
         let mut paths = Vec::from_iter(files.iter().map(|found| found.missing[0].path.clone()));
         paths.extend(
             files
@@ -388,22 +412,27 @@ impl Teller<'_> {
         );
         // The same files in the directories of later saves are named once.
         let mut roles = BTreeSet::new();
-        paths.retain(|file| roles.insert(role(file)) || is_within(file, path));
-        let prefix = format!("{path}/");
-        let names = paths.iter().filter_map(|file| file.strip_prefix(&prefix));
-        let elsewhere = paths.iter().filter(|file| !file.starts_with(&prefix));
-        let deadlines = files.iter().map(|found| found.missing[0].before);
-        let mut text = format!(
-            "fsync {prefix}{{{}}}, each after its last write and before {}{}. Do so in each such \
-             directory",
+        paths.retain(|file| roles.insert(role(file)) || is_within(file, directory));
+        let paths = paths.iter().map(|file| &**file);
+        let (complete, others): (Vec<&str>, Vec<&str>) =
+            paths.partition(|file| self.is_complete_in(directory, file, deadline));
+        let prefix = format!("{directory}/");
+        let names = complete
+            .iter()
+            .filter_map(|file| file.strip_prefix(&prefix));
+        format!(
+            "fsync {prefix}{{{}}}, each after its last write and before {}{}",
             Vec::from_iter(names).join(", "),
-            self.refer_briefly(deadlines.min().expect("there are several")),
-            self.likewise(&Vec::from_iter(elsewhere.map(|file| &**file))),
-        );
-        for index in &directory.entries {
-            text += &format!(". Also {}", self.syncs(&findings[*index]));
-        }
-        add_sync_note(it, text, is_verified);
+            self.refer_briefly(deadline),
+            self.likewise(&others),
+        )
+    }
+
+    /// Whether `file` is in `directory`, and the save writes it only before the event `deadline`.
+    fn is_complete_in(&self, directory: &str, file: &str, deadline: usize) -> bool {
+        is_within(file, directory)
+            && (0..deadline).any(|event| self.changes(event, file))
+            && !self.is_changed_again(file, deadline)
     }
 
     /// For a failure that no sync prevents.

@@ -8,6 +8,7 @@ mod known;
 ))]
 mod listener;
 mod log;
+mod new_directory;
 mod on_ext4;
 mod recovery;
 mod replay;
