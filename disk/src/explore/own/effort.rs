@@ -78,9 +78,13 @@ impl Effort {
         }
     }
 
-    /// For a further search after the first failure, which has been announced.
-    pub fn after_failure() -> Self {
+    /// For a further search after the first failure, which has been announced. It shares the time limit.
+    pub fn after_failure(&self) -> Self {
         Effort {
+            began: self.began,
+            state: Mutex::new(*lock(&self.state)),
+            time_limit: self.time_limit.clone(),
+            cpu_ms: AtomicU64::new(self.cpu_ms.load(Relaxed)),
             failed_at_us: OnceLock::from(0),
             ..Effort::new()
         }
@@ -241,6 +245,7 @@ mod tests {
         assert!(!effort.limit_stage().is_reached());
         effort.count_cpu_time(1);
         assert!(effort.limit_stage().is_reached());
+        assert!(effort.after_failure().has_searched_enough());
     }
 
     #[test]

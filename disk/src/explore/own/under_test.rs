@@ -97,7 +97,7 @@ impl<'a> StoreUnderTest<'a> {
     /// The same, for a search after the failure. It may cost as much as one stage of shrinking.
     pub fn for_one_stage(&self, explore: Explore) -> Self {
         StoreUnderTest {
-            effort: Arc::new(Effort::after_failure()),
+            effort: Arc::new(self.effort.after_failure()),
             ..self.anew(explore)
         }
     }
