@@ -3,16 +3,18 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use super::cause::Cause;
-use super::events::{Events, parent};
-use super::timeline::ReplayedDisk;
+use super::events::{Events, changes_content, parent};
+use super::timeline::{ReplayedDisk, Syncs, Timeline};
 use crate::disk::{Entry, Kind, Part, SimFs};
 use crate::recording::{FileNames, Op, Scope};
 
 const SECTOR: usize = 512;
 pub(super) const HALF_WRITTEN: &str = "is half written";
+const OLD_BYTES: &str = "has its old bytes";
 pub(super) const BACK: &str = "is back";
 pub(super) const OLD: &str = "is still the old one";
 
@@ -130,13 +132,41 @@ impl Damage<'_> {
                 if left.len() as u64 == len && left.iter().all(|byte| *byte == 0) {
                     "is filled with zeros"
                 } else {
-                    state_of_write(*offset, written, &left, step.in_place)
+                    match state_of_write(*offset, written, &left, step.in_place) {
+                        // A sector that the write does not change looks as if it had persisted.
+                        HALF_WRITTEN if self.is_whole_version(entry.id, *offset, &left)? => {
+                            OLD_BYTES
+                        }
+                        state => state,
+                    }
                 }
             }
             _ if loses_length => "has its old length",
-            _ => "has its old bytes",
+            _ => OLD_BYTES,
         };
         Ok((entry.path.as_str().into(), state))
+    }
+
+    /// Whether the file had the bytes `left` at `offset` right before one of its unsynced changes.
+    fn is_whole_version(&self, file: u64, offset: u64, left: &[u8]) -> io::Result<bool> {
+        let pending = self.before.pending().into_iter();
+        let mut changes = BTreeSet::from_iter(pending.map(|effect| effect.event));
+        changes.retain(|event| {
+            changes_content(self.events.op(*event)) && self.before.file_of(*event) == Some(file)
+        });
+        let crash = &self.cause.smallest.crash;
+        let mut is_found = false;
+        let timeline = Timeline::new(self.events.recording(), crash.profile)?;
+        timeline.walk(&Syncs::new(), 0..crash.at, |moment| {
+            is_found = changes.contains(&moment.at)
+                && moment.disk.bytes_at(file, offset, left.len()) == left;
+            if is_found {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
+        })?;
+        Ok(is_found)
     }
 }
 
@@ -152,7 +182,7 @@ fn state_of_write(offset: u64, written: &[u8], left: &[u8], is_in_place: bool) -
     if pairs.any(|(written, left)| written == left && !is_zeros(written)) {
         HALF_WRITTEN
     } else if is_in_place {
-        "has its old bytes"
+        OLD_BYTES
     } else if is_zeros(left) {
         "has zeros in place of new data"
     } else {

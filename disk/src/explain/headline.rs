@@ -61,7 +61,9 @@ impl Teller<'_> {
             Op::Create { .. } | Op::CreateDir { .. } | Op::SetLen { len: 0, .. } => {
                 (path, "is empty")
             }
-            _ => (path, "is partly updated"),
+            _ if self.is_changed_again(path, found.fatal? + 1) => (path, "is partly updated"),
+            // The file is its whole new version, and fails only together with other files.
+            _ => return None,
         })
     }
 

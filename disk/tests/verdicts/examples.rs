@@ -120,6 +120,44 @@ fn a_lost_block_in_the_middle_of_a_write_is_found() {
     assert!(text.contains("db half written"), "{text}");
 }
 
+#[test]
+fn a_whole_old_file_is_not_half_written() {
+    for truncates in [false, true] {
+        let mut program = Program::default();
+        program.existing("db", 3_000);
+        if truncates {
+            program.truncate("db");
+        }
+        // The new version differs from the old one only in its first byte.
+        let first_byte = program.recording.data.len();
+        program.write("db", 0, b'0', 3_000).ack();
+        program.recording.data[first_byte] = b'1';
+        let (_, text) = search(&program, &|disk, acks| {
+            acks == 0 || read(disk, "db") != [b'0'; 3_000]
+        });
+        assert!(text.contains("leave db with its old bytes"), "{text}");
+        assert!(!text.contains("only a part"), "{text}");
+    }
+}
+
+#[test]
+fn a_whole_new_file_is_not_partly_updated() {
+    let report = |second: &str, offset: usize| {
+        let mut program = Program::default();
+        program.existing("left", 2).existing("right", 2);
+        program.write("left", 0, b'1', 1);
+        program.write(second, offset, b'1', 1).ack();
+        let (_, text) = search(&program, &|disk, _| {
+            read(disk, "left")[0] == read(disk, second)[offset]
+        });
+        text
+    };
+    let (two_files, one_file) = (report("right", 0), report("left", 1));
+    assert!(two_files.contains("a crash right after"), "{two_files}");
+    assert!(!two_files.contains("partly updated"), "{two_files}");
+    assert!(one_file.contains("left partly updated"), "{one_file}");
+}
+
 /// One record in two appends. The second begins in a block that the first one adds.
 fn record_in_two_writes() -> Program {
     let mut program = Program::default();
