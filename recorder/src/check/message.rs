@@ -3,9 +3,8 @@
 //! A check that reports a failure itself does so in its last line. One that dies of an uncaught
 //! error usually ends with a stack trace instead, and the message is further up.
 
-/// If more lines than this follow a stack trace, the check has handled that error and gone on.
-const LINES_AFTER_TRACE_MAX: usize = 20;
-/// A message of several lines, such as that of a failed assertion, is cut after this many.
+/// A message of several lines, such as that of a failed assertion, is cut after this many, up
+/// to its last line.
 const MESSAGE_LINES_MAX: usize = 4;
 
 /// What a failed check said.
@@ -96,14 +95,12 @@ fn error_in(lines: &[&str]) -> Option<String> {
     let rest = &lines[trace.as_ref().map_or(0, |trace| trace.end)..];
     // Rust's `anyhow` prints its backtrace below the error.
     let rest = rest.iter().take_while(|line| **line != "Stack backtrace:");
-    let rest: Vec<&str> = rest.copied().filter(|line| !is_trailer(line)).collect();
+    let rest = rest.filter(|line| !is_trailer(line) && !is_of_native_stack(line));
     match (trace, rest.last().map(|line| line.trim())) {
         (Some(trace), None) => Some(trace.message),
         // This is the rest of the message, or a wrapper's own verdict. Either is worth reading.
-        (Some(trace), Some(last)) if rest.len() <= LINES_AFTER_TRACE_MAX => {
-            Some(format!("{} ... {last}", trace.message))
-        }
-        (_, last) => last.map(str::to_owned),
+        (Some(trace), Some(last)) => Some(format!("{} ... {last}", trace.message)),
+        (None, last) => last.map(str::to_owned),
     }
 }
 
@@ -173,8 +170,7 @@ fn exception(lines: &[&str]) -> Option<Trace> {
     let is_below = |line: &&str| is_frame(line) || line.starts_with("Emitted 'error'");
     let frames = above + lines[above..].iter().position(is_below)?;
     // The message may have several lines. Its first one names the type.
-    let candidates = (0..=above).rev().take_while(|at| !is_frame(&lines[*at]));
-    let mut candidates = candidates.take(LINES_AFTER_TRACE_MAX);
+    let mut candidates = (0..=above).rev().take_while(|at| !is_frame(&lines[*at]));
     let start = candidates.find(|at| names_an_exception(lines[*at]));
     let mut message = joined(&lines[start.unwrap_or(above)..frames]);
     let mut causes = lines[frames..end].iter().rev();
@@ -193,7 +189,32 @@ fn exception(lines: &[&str]) -> Option<Trace> {
 
 fn names_an_exception(line: &str) -> bool {
     let name = line.split([' ', ':']).next().unwrap_or_default();
-    name.ends_with("Error") || name.ends_with("Exception")
+    let is_of_ruby = line.contains(".rb:") && line.contains(":in ");
+    name.ends_with("Error") || name.ends_with("Exception") || is_of_ruby
+}
+
+/// Whether it is a frame or the title of a native stack trace, as glibc, gdb, glog, Boost and the
+/// sanitizers print it. Native libraries put these into the messages of their errors.
+fn is_of_native_stack(line: &str) -> bool {
+    const TITLES: [&str; 3] = ["stack trace", "backtrace", "check failure stack trace"];
+    let is_address = |word: &str| {
+        let digits = word.trim_matches(['[', ']']).strip_prefix("0x");
+        digits.is_some_and(|digits| u64::from_str_radix(digits, 16).is_ok())
+    };
+    let is_frame_number = |word: &str| {
+        let digits = word.strip_prefix('#').or(word.strip_suffix('#'));
+        digits.is_some_and(|digits| digits.parse::<u32>().is_ok())
+    };
+    let title = line.trim_matches([' ', '*', ':']).to_ascii_lowercase();
+    let is_glibc = line.rfind('[').is_some_and(|at| {
+        line[..at].trim_end().ends_with(')') && line.contains("+0x") && is_address(&line[at..])
+    });
+    let is_numbered = match Vec::from_iter(line.split_whitespace())[..] {
+        ["@", address, ..] => is_address(address),
+        [number, address, ..] => is_frame_number(number) && is_address(address),
+        _ => false,
+    };
+    is_glibc || is_numbered || TITLES.contains(&&*title)
 }
 
 /// Whether runtimes, shells or build tools print this line after any error.
@@ -220,10 +241,15 @@ fn is_indented(line: &str) -> bool {
     line.starts_with([' ', '\t'])
 }
 
-/// The first lines of a message, as one.
+/// The first lines of a message and its last line, as one.
 fn joined(lines: &[&str]) -> String {
-    let lines = lines.iter().take(MESSAGE_LINES_MAX);
-    lines.map(|line| line.trim()).collect::<Vec<_>>().join(" ")
+    let lines = lines.iter().filter(|line| !is_of_native_stack(line));
+    let mut lines = lines.map(|line| line.trim());
+    let first = Vec::from_iter(lines.by_ref().take(MESSAGE_LINES_MAX)).join(" ");
+    match lines.next_back() {
+        Some(last) => format!("{first} ... {last}"),
+        None => first,
+    }
 }
 
 /// Removes the escape sequences of ECMA-48: colours, cursor movements, titles and links.
@@ -263,6 +289,37 @@ mod tests {
             let failure = Rejection::from_output(output).expect("there is output");
             assert_eq!(failure.message, expected, "{output}");
         }
+    }
+
+    #[test]
+    fn a_long_error_keeps_its_message() {
+        let python = "Traceback (most recent call last):\n  File \"a.py\", line 1\nOSError: no end";
+        let frames = [
+            "/usr/lib/libstore.so(step+0x1f) [0x7f000001]",
+            "./check(+0x11a9)[0x55d0c8a011a9]",
+            "    #3 0x4f5a21 in main check.c:9",
+            "    @     0x7f3b2c  google::LogMessage::Fail()",
+            " 2# 0x00007F3B in libstore.so",
+        ];
+        let message = |start: &str, line: &str, end: &str| {
+            let output = format!("{start}\n{}{end}", format!("{line}\n").repeat(100));
+            Rejection::from_output(&output)
+                .expect("there is output")
+                .message
+        };
+        for frame in frames {
+            let start = format!("{python}\n\nStack Trace:");
+            assert_eq!(message(&start, frame, ""), "OSError: no end");
+            assert_eq!(message("no end\nBacktrace:", frame, ""), "no end");
+        }
+        assert_eq!(message(python, "row", "z"), "OSError: no end ... z");
+        assert_eq!(
+            message("Error: no end", "row", "z\n    at main (a.js:1:1)"),
+            "Error: no end row row row ... z"
+        );
+        let ruby = "a.rb:2:in 'verify': no end (RuntimeError)";
+        let end = format!("{ruby}\n\tfrom a.rb:4:in '<main>'");
+        assert_eq!(message("Error: handled", "row", &end), ruby);
     }
 
     #[test]
