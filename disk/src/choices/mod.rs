@@ -6,4 +6,7 @@ mod replaced;
 mod subset;
 
 pub use level::Level;
-pub(crate) use subset::{EXHAUSTIVE_MAX, GROUPS_MAX, Limits, Subset, choices, group_count};
+pub(crate) use subset::{
+    EXHAUSTIVE_MAX, GROUPS_MAX, Limits, Subset, choices, extreme_choices, group_count,
+    likely_choices,
+};

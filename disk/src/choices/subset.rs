@@ -122,11 +122,7 @@ pub(crate) fn choices(
 ) -> Enumeration {
     assert!(level == Level::Prefixes || limits.groups <= GROUPS_MAX);
     let pending = Pending::of(units, limits.groups);
-    let mut chosen = Choices {
-        list: Vec::new(),
-        seen: BTreeSet::new(),
-        max: limits.choices,
-    };
+    let mut chosen = Choices::at_most(limits.choices);
     pending.add_prefixes(&mut chosen);
     if level >= Level::TwoFlips {
         pending.add_flips(places, &mut chosen);
@@ -146,6 +142,37 @@ pub(crate) fn choices(
     }
 }
 
+/// Keeping nothing, and keeping everything. Each level has these two choices.
+pub(crate) fn extreme_choices(units: &[Unit]) -> Vec<Subset> {
+    let as_one_group = Limits {
+        groups: 1,
+        ..Limits::WIDEST
+    };
+    choices(units, None, Level::Prefixes, as_one_group).subsets
+}
+
+/// The choices of a level that find most bugs, a few for each group: the prefixes, each group lost
+/// alone, and each write torn in the middle.
+pub(crate) fn likely_choices(units: &[Unit], level: Level) -> Vec<Subset> {
+    let pending = Pending::of(units, GROUPS_MAX);
+    let mut chosen = Choices::at_most(usize::MAX);
+    pending.add_prefixes(&mut chosen);
+    for (n, group) in pending.groups.iter().enumerate() {
+        let others = pending.subset(prefix(pending.groups.len()) & !(1 << n));
+        if level >= Level::TwoFlips {
+            pending.add_with_garbage(others.clone(), &mut chosen);
+        }
+        if level >= Level::Torn && group.sectors.len() >= 2 {
+            let (head, tail) = group.sectors.split_at(group.sectors.len() / 2);
+            for half in [head, tail] {
+                let kept = half.iter().map(|sector| sector.data);
+                pending.add_with_garbage(others.clone().with(kept), &mut chosen);
+            }
+        }
+    }
+    chosen.list
+}
+
 /// The choices that were added so far: at most `max`, and each once.
 struct Choices {
     list: Vec<Subset>,
@@ -154,6 +181,14 @@ struct Choices {
 }
 
 impl Choices {
+    fn at_most(max: usize) -> Self {
+        Choices {
+            list: Vec::new(),
+            seen: BTreeSet::new(),
+            max,
+        }
+    }
+
     fn add(&mut self, subset: Subset) {
         if !self.is_full() && self.seen.insert(subset.clone()) {
             self.list.push(subset);
@@ -470,6 +505,18 @@ mod tests {
         let all = shown(Level::All);
         let distinct: BTreeSet<&String> = all.iter().collect();
         assert_eq!(distinct.len(), all.len());
+    }
+
+    #[test]
+    fn the_extreme_and_the_likely_choices_are_among_those_of_the_level() {
+        let units = pending();
+        assert_eq!(extreme_choices(&units).len(), 2);
+        for level in [Level::Prefixes, Level::TwoFlips, Level::Torn] {
+            let all = choices(&units, None, level, Limits::WIDEST).subsets;
+            for choice in [extreme_choices(&units), likely_choices(&units, level)].concat() {
+                assert!(all.contains(&choice), "level {level}: {choice:?}");
+            }
+        }
     }
 
     #[test]

@@ -1,19 +1,53 @@
 //! The search through all series of crashes: from every crash point, it tries every state that a
 //! crash may leave. On each state the next run of the system starts, and the search goes on from
 //! the crash points of that run.
+//!
+//! The states of a crash point grow with the third power of its unsynced changes, and most bugs show
+//! in a few of them. So the search can go over the workload several times: see [`Sweep`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::point::{CrashKind, Point, RecoveryRun, Trail};
-use crate::choices::{Level, Limits, choices};
-use crate::disk::SimFs;
+use crate::choices::{Level, Limits, choices, extreme_choices, group_count, likely_choices};
+use crate::disk::{SimFs, Unit};
 use crate::parallel;
 use crate::shard::Shard;
 
 /// The number of runs that are done in parallel before their results are merged. It is fixed, so
 /// that the outcome of the search does not depend on the number of threads.
 const BATCH: usize = 128;
+/// The states of so many large crash points are listed before any of them is checked.
+const LARGE_BATCH: usize = 8;
+/// A crash point is *large* if it has more unsynced groups or units than these.
+const SMALL_GROUPS_MAX: usize = 12;
+const SMALL_UNITS_MAX: usize = 128;
+
+/// Which states of a large crash point one pass over the workload tries. The first pass tries all
+/// states of the other points. A further pass begins only if nothing has failed.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Sweep {
+    /// A kill, and the power cuts that keep nothing and everything.
+    Extremes,
+    /// See [`likely_choices`].
+    Likely,
+    /// All states of the level.
+    Whole,
+}
+
+impl Sweep {
+    fn next(self) -> Option<Sweep> {
+        match self {
+            Sweep::Extremes => Some(Sweep::Likely),
+            Sweep::Likely => Some(Sweep::Whole),
+            Sweep::Whole => None,
+        }
+    }
+}
+
+fn is_large(pending: &[Unit]) -> bool {
+    pending.len() > SMALL_UNITS_MAX || group_count(pending) > SMALL_GROUPS_MAX
+}
 
 /// The system that is explored. It runs on a disk, and says what the disk must have after a crash.
 pub trait SystemUnderTest: Sync {
@@ -115,6 +149,8 @@ struct Task<P> {
 struct TaskResult<P, V> {
     counts: Counts,
     new_tasks: Vec<Task<P>>,
+    /// The crash point, if it has states that are left for a later sweep.
+    deferred: Option<Arc<Point<P>>>,
     found: Option<FailedRecovery<V>>,
     is_capped: bool,
 }
@@ -124,6 +160,7 @@ impl<P, V> Default for TaskResult<P, V> {
         TaskResult {
             counts: Counts::default(),
             new_tasks: Vec::new(),
+            deferred: None,
             found: None,
             is_capped: false,
         }
@@ -143,6 +180,7 @@ pub fn search<S: SystemUnderTest>(
         system,
         points,
         bounds,
+        Sweep::Whole,
         &mut |counts, _| watch(counts),
     )
 }
@@ -153,12 +191,14 @@ pub(crate) type Known = BTreeMap<u64, u32>;
 
 type Watch<'a, V> = dyn FnMut(&Counts, &[FailedRecovery<V>]) -> bool + 'a;
 
-/// Like [`search`], but skips the states of earlier searches, which must all have passed.
+/// Like [`search`], but skips the states of earlier searches, which must all have passed, and
+/// begins with the sweep `first`.
 pub(crate) fn search_beyond<S: SystemUnderTest>(
     known: &mut Known,
     system: &S,
     points: Vec<Point<S::Promised>>,
     bounds: Bounds,
+    first: Sweep,
     watch: &mut Watch<'_, S::Violation>,
 ) -> SearchResult<S::Violation> {
     let mut search = Exploration {
@@ -169,11 +209,12 @@ pub(crate) fn search_beyond<S: SystemUnderTest>(
         counts: Counts::default(),
         found: Vec::new(),
         stack: Vec::new(),
+        deferred: Vec::new(),
         is_capped: false,
     };
     let numbered = points.into_iter().enumerate();
     let of_shard = numbered.filter_map(|(number, point)| bounds.shard.has(number).then_some(point));
-    let complete = search.run(of_shard.collect(), watch) && !search.is_capped;
+    let complete = search.run(of_shard.map(Arc::new).collect(), first, watch) && !search.is_capped;
     SearchResult {
         counts: search.counts,
         found: search.found,
@@ -189,42 +230,65 @@ struct Exploration<'a, S: SystemUnderTest> {
     counts: Counts,
     found: Vec<FailedRecovery<S::Violation>>,
     stack: Vec<Task<S::Promised>>,
+    /// The crash points for the next sweep.
+    deferred: Vec<Arc<Point<S::Promised>>>,
     /// Whether states of the level were left out at some crash point.
     is_capped: bool,
 }
 
 impl<S: SystemUnderTest> Exploration<'_, S> {
-    /// Returns `false` if `watch` or the limit on violations stopped the search.
+    /// Returns `false` if `watch` or a violation stopped the search.
     fn run(
         &mut self,
-        points: Vec<Point<S::Promised>>,
+        points: Vec<Arc<Point<S::Promised>>>,
+        first: Sweep,
         watch: &mut Watch<'_, S::Violation>,
     ) -> bool {
-        let crashes_left = self.bounds.depth.saturating_sub(1);
         let mut points = points.into_iter();
         while points.len() > 0 {
-            let of_batch = points.by_ref().take(BATCH).collect();
-            let results = parallel::map(self.bounds.jobs, of_batch, |point| {
-                let mut result = TaskResult::default();
-                self.add_tasks(&Arc::new(point), None, crashes_left, &mut result);
-                result
-            });
-            self.merge(results);
-            if !self.should_go_on(watch) {
+            let batch = Vec::from_iter(points.by_ref().take(BATCH));
+            self.counts.crash_points += batch.len() as u64;
+            if !self.search_from(batch, first, watch) {
                 return false;
             }
-            while !self.stack.is_empty() {
-                let rest = self.stack.len().saturating_sub(BATCH);
-                let mut batch = self.stack.split_off(rest);
-                batch.reverse();
-                let results = parallel::map(self.bounds.jobs, batch, |task| self.recover(task));
-                self.merge(results);
-                if !self.should_go_on(watch) {
+        }
+        for sweep in std::iter::successors(first.next(), |sweep| sweep.next()) {
+            for batch in std::mem::take(&mut self.deferred).chunks(LARGE_BATCH) {
+                if !self.found.is_empty() || !self.search_from(batch.to_vec(), sweep, watch) {
                     return false;
                 }
             }
         }
         true
+    }
+
+    /// Tries the states of a sweep at these points of the workload, and all that follows them.
+    /// Returns `false` if `watch` or the limit on violations stopped the search.
+    fn search_from(
+        &mut self,
+        points: Vec<Arc<Point<S::Promised>>>,
+        sweep: Sweep,
+        watch: &mut Watch<'_, S::Violation>,
+    ) -> bool {
+        let crashes_left = self.bounds.depth.saturating_sub(1);
+        let mut results = parallel::map(self.bounds.jobs, points, |point| {
+            let mut result = TaskResult::default();
+            self.add_tasks(&point, sweep, None, crashes_left, &mut result);
+            result
+        });
+        loop {
+            self.merge(results);
+            if !self.should_go_on(watch) {
+                return false;
+            }
+            if self.stack.is_empty() {
+                return true;
+            }
+            let rest = self.stack.len().saturating_sub(BATCH);
+            let mut batch = self.stack.split_off(rest);
+            batch.reverse();
+            results = parallel::map(self.bounds.jobs, batch, |task| self.recover(task));
+        }
     }
 
     fn should_go_on(&self, watch: &mut Watch<'_, S::Violation>) -> bool {
@@ -236,6 +300,7 @@ impl<S: SystemUnderTest> Exploration<'_, S> {
         for result in results {
             self.counts.add(result.counts);
             self.is_capped |= result.is_capped;
+            self.deferred.extend(result.deferred);
             if self.found.len() < self.bounds.violations {
                 self.found.extend(result.found);
             }
@@ -282,18 +347,21 @@ impl<S: SystemUnderTest> Exploration<'_, S> {
             result.found = Some(FailedRecovery { trail, violation });
         } else if with_points {
             let trail = trail();
-            for point in run.points {
+            let crashes_left = task.crashes_left - 1;
+            result.counts.crash_points = run.points.len() as u64;
+            for point in run.points.into_iter().map(Arc::new) {
                 let trail = Some(trail.clone());
-                self.add_tasks(&Arc::new(point), trail, task.crashes_left - 1, &mut result);
+                self.add_tasks(&point, Sweep::Whole, trail, crashes_left, &mut result);
             }
         }
         result
     }
 
-    /// Adds a task to `result` for each new state that a crash at this point may leave.
+    /// Adds a task to `result` for each new state of the sweep at this point.
     fn add_tasks(
         &self,
         point: &Arc<Point<S::Promised>>,
+        sweep: Sweep,
         trail: Option<Arc<Trail>>,
         crashes_left: u32,
         result: &mut TaskResult<S::Promised, S::Violation>,
@@ -302,7 +370,6 @@ impl<S: SystemUnderTest> Exploration<'_, S> {
         // predictor hashes the resulting image without building it. `point.key` hashes the
         // promises.
         let mut predictor = point.disk.predictor();
-        result.counts.crash_points += 1;
         let mut added = BTreeSet::new();
         let mut add = |key: u64, image: Option<u64>, crash_kind: &dyn Fn() -> CrashKind| {
             if self.is_known(key, crashes_left) || !added.insert(key) {
@@ -317,16 +384,21 @@ impl<S: SystemUnderTest> Exploration<'_, S> {
                 crashes_left,
             });
         };
-        let choices = choices(
-            predictor.units(),
-            /* places */ None,
-            self.bounds.level,
-            Limits::WIDEST,
-        );
-        result.is_capped |= choices.has_merged_groups;
-        result.counts.states += choices.subsets.len() as u64;
+        let (units, level) = (predictor.units(), self.bounds.level);
+        let choices = if sweep == Sweep::Whole || !is_large(units) {
+            let all = choices(units, /* places */ None, level, Limits::WIDEST);
+            result.is_capped |= all.has_merged_groups;
+            all.subsets
+        } else {
+            result.deferred = Some(point.clone());
+            match sweep {
+                Sweep::Extremes => extreme_choices(units),
+                _ => likely_choices(units, level),
+            }
+        };
+        result.counts.states += choices.len() as u64;
         let mut kept = vec![false; predictor.units().len()];
-        for choice in choices.subsets {
+        for choice in choices {
             choice.write(&mut kept);
             let image = predictor.hash(&kept);
             let crash_kind = || CrashKind::Cut(predictor.keep(&kept));
@@ -337,6 +409,78 @@ impl<S: SystemUnderTest> Exploration<'_, S> {
             add(point.key_after_kill(predictor.units()), None, &|| {
                 CrashKind::Kill
             });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::sync::Mutex;
+
+    use super::*;
+    use crate::explore::point::Place;
+
+    /// Notes each state that it starts on.
+    #[derive(Default)]
+    struct StateLog(Mutex<BTreeSet<(u64, u64, bool)>>);
+
+    impl SystemUnderTest for StateLog {
+        type Promised = u64;
+        type Violation = ();
+
+        fn recover(
+            &self,
+            disk: &SimFs,
+            acks: &u64,
+            kind: &CrashKind,
+            _: bool,
+        ) -> RecoveryRun<u64, ()> {
+            let state = (disk.image_hash(), *acks, *kind == CrashKind::Kill);
+            self.0.lock().unwrap().insert(state);
+            RecoveryRun {
+                points: Vec::new(),
+                violation: None,
+            }
+        }
+    }
+
+    /// Those after each of nine unsynced appends.
+    fn points() -> Vec<Point<u64>> {
+        let disk = SimFs::new(1);
+        let log = disk.boot().create_new(Path::new("log")).unwrap();
+        let after_append = |nth: u64| {
+            log.write_at(&[nth as u8; 200], (nth - 1) * 200).unwrap();
+            Point {
+                place: Place::before(nth),
+                disk: disk.fork(),
+                promised: nth,
+                key: nth,
+            }
+        };
+        (1..=9).map(after_append).collect()
+    }
+
+    #[test]
+    fn all_sweeps_together_check_the_states_of_the_level_once_each() {
+        assert!(is_large(&points()[6].disk.pending()));
+        for level in [Level::Prefixes, Level::TwoFlips, Level::Torn] {
+            let [at_once, in_sweeps] = [Sweep::Whole, Sweep::Extremes].map(|first| {
+                let log = StateLog::default();
+                let bounds = Bounds {
+                    level,
+                    ..Bounds::default()
+                };
+                let known = &mut Known::new();
+                let result = search_beyond(known, &log, points(), bounds, first, &mut |_, _| true);
+                assert!(result.complete);
+                let counts = Counts {
+                    states: 0,
+                    ..result.counts
+                };
+                (counts, log.0.into_inner().unwrap())
+            });
+            assert_eq!(at_once, in_sweeps, "level {level}");
         }
     }
 }

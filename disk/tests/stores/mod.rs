@@ -1,6 +1,7 @@
 //! Tests `Explore` as its users meet it: on small stores, correct ones and ones with a seeded bug.
 
 mod faults;
+mod first_failure;
 mod known;
 #[cfg(all(
     target_os = "linux",

@@ -24,7 +24,7 @@ use super::{ExcusedRuns, Explore, Explored, Failure, vacuity};
 use crate::disk::{Fates, SimFs};
 use crate::explore::point::{CrashKind, Place, Point, RecoveryRun};
 use crate::explore::search::{
-    Bounds, Counts, FailedRecovery, Known, SystemUnderTest, search_beyond,
+    Bounds, Counts, FailedRecovery, Known, Sweep, SystemUnderTest, search_beyond,
 };
 use crate::rng::SimRng;
 use crate::{interposer, parallel};
@@ -364,12 +364,15 @@ impl<'a> StoreUnderTest<'a> {
                 self,
                 points,
                 Bounds { depth: 1, ..bounds },
+                Sweep::Extremes,
                 watch,
             )
         });
         let result = (single
             .filter(|it| !it.found.is_empty() || self.effort.has_run_out_of_time()))
-        .unwrap_or_else(|| search_beyond(known, self, workload.points, bounds, watch));
+        .unwrap_or_else(|| {
+            search_beyond(known, self, workload.points, bounds, Sweep::Extremes, watch)
+        });
         Searched {
             counts: result.counts,
             simplest: self.simplest_of(result.found.iter().map(series_of).collect()),
