@@ -39,7 +39,8 @@ pub(super) const RECOVERY_USES_DISK: &str = "a file operation after a crash";
 
 // Each option has a limit, which is listed whenever it is on. That is also how the text of
 // `Explored` tells which options were on.
-const FAULT_LIMIT: &str = "two faults in one process, and corrupted data";
+const FAULT_LIMIT: &str =
+    "two faults in one process, corrupted data, and the SIGBUS of a memory map that finds no space";
 const RECOVERY_LIMIT: &str = "more crashes in a row than `depth`";
 
 pub(super) const CAPPED: &str =
