@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use afterimage_engine::raft::{Change, NotLeader, Refused};
 use afterimage_engine::store::Options;
@@ -242,6 +243,7 @@ impl OpenRaft {
         let link = Link {
             shared: shared.clone(),
             to: id,
+            election_timeout: Duration::from_millis(election_ms),
         };
         let node = |id: &NodeId| (id.0, BasicNode::default());
         let members: BTreeMap<_, _> = self.start.members.iter().map(node).collect();

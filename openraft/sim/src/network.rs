@@ -1,7 +1,13 @@
 //! OpenRaft's RPCs over the simulated network. A request and its response are separate messages,
 //! matched by a request number.
+//!
+//! An RPC fails after an election timeout without a response, as if a keepalive had found the peer
+//! gone. OpenRaft recommends keepalives over a deadline for each RPC, and does not itself limit
+//! replication. The deadline that it offers for an append is its heartbeat interval, and a plan's
+//! round trip may be longer than that.
 
 use std::future::Future;
+use std::time::Duration;
 
 use afterimage_openraft::SnapshotData;
 use afterimage_sim::member::NodeId;
@@ -26,6 +32,7 @@ use crate::shared::Shared;
 pub struct Link {
     pub shared: Shared,
     pub to: NodeId,
+    pub election_timeout: Duration,
 }
 
 impl RaftNetworkFactory<Types> for Link {
@@ -33,8 +40,8 @@ impl RaftNetworkFactory<Types> for Link {
 
     async fn new_client(&mut self, target: u64, _node: &BasicNode) -> Link {
         Link {
-            shared: self.shared.clone(),
             to: NodeId(target),
+            ..self.clone()
         }
     }
 }
@@ -59,7 +66,9 @@ impl Link {
             shared.out.send(self.to, message(number));
             number
         };
-        let answered = Runtime::timeout(option.hard_ttl(), answer).await;
+        // A snapshot may be allowed more time.
+        let timeout = option.soft_ttl().max(self.election_timeout);
+        let answered = Runtime::timeout(timeout, answer).await;
         self.shared.lock().waiters.remove(&number);
         match answered {
             Ok(Ok(answer)) => Ok(answer),
