@@ -170,4 +170,9 @@ pub enum Corruption {
     HardStateSlot,
     #[error("the hard state is missing although there is a log or a snapshot")]
     NoHardState,
+    /// No later record proves that the record was durable, but it may have been acknowledged.
+    #[error(
+        "a record at the end of the log is damaged in a way that a torn write does not explain"
+    )]
+    DamagedTail,
 }

@@ -284,7 +284,11 @@ fn a_strict_open_refuses_a_bad_last_record_only_in_its_own_segment() {
         let (host, options) = host_and_options();
         match Store::open_strict(host, dir.path(), options).run() {
             Ok((_, report)) => assert!(opens && report.ambiguous_tail, "{name}"),
-            Err(error) => assert!(!opens && error.is_damage(), "{name}: {error}"),
+            Err(error) => {
+                assert!(!opens && error.is_damage(), "{name}: {error}");
+                let reason = "damaged in a way that a torn write does not explain";
+                assert!(error.to_string().contains(reason), "{error}");
+            }
         }
     }
 }

@@ -370,7 +370,7 @@ async fn find_end(linked: Linked, snapshot_end: Index, notes: &mut Notes) -> Res
                 && !is_unwritten_in(&last.file, end.offset, records.len, last.header.nonce)
                     .await? =>
         {
-            return Err(last.corrupt(end.offset));
+            return Err(last.file.corrupt(end.offset, Corruption::DamagedTail));
         }
         Ending::Torn => {
             notes.say(format!(
