@@ -5,6 +5,7 @@
 #![allow(clippy::disallowed_methods, reason = "tests")]
 
 mod commit_hint;
+mod strict;
 mod tail;
 mod unfinished;
 mod unsynced;
