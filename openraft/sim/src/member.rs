@@ -9,7 +9,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use afterimage_engine::raft::{Change, NotLeader, Refused};
+use afterimage_engine::raft::{Change, LogView, NotLeader, Refused};
+use afterimage_engine::rule::Rule;
 use afterimage_engine::store::Options;
 use afterimage_openraft::{LogStore, SnapshotStore, StateMachine, Stepper, position, safe};
 use afterimage_sim::member::*;
@@ -75,6 +76,13 @@ impl Member for OpenRaft {
             ..MutantInfo::of_member(
                 "snapshot-renamed-before-sync",
                 "a snapshot gets its name before its data is synced",
+            )
+        },
+        MutantInfo {
+            plant: Plant::Rule(Rule::DamagedTailsAreNotTorn),
+            ..MutantInfo::of_member(
+                "damaged-tail-cut",
+                "an open discards a damaged last record, as `Store::open` does; needs a `rot` step",
             )
         },
     ];
@@ -266,12 +274,43 @@ impl OpenRaft {
     fn raft(&self) -> Result<Option<Raft>, Error> {
         match self.raft.get() {
             None => Ok(None),
-            Some(Err(why)) => Err(error_from_text(why)),
+            Some(Err(why)) => Err(self.error_from_text(why)),
             Some(Ok(raft)) => match &raft.metrics().borrow_watched().running_state {
                 Ok(()) => Ok(Some(raft.clone())),
-                Err(fatal) => Err(error_from_text(&fatal.to_string())),
+                Err(fatal) => Err(self.error_from_text(&fatal.to_string())),
             },
         }
+    }
+
+    /// OpenRaft keeps only the text of an error, but the simulator tells a bug from a fault by its
+    /// type. A fault of the simulated disk, or a full disk, becomes `Poisoned`. Damage becomes the
+    /// log's own error, if reading the log confirms it.
+    fn error_from_text(&self, why: &str) -> Error {
+        const FAULTS: [&str; 5] = [
+            "injected",
+            "the power is off",
+            "read-only since an error",
+            "is unreadable",
+            "the disk is full",
+        ];
+        if FAULTS.iter().any(|fault| why.contains(fault)) {
+            afterimage_engine::Error::Poisoned.into()
+        } else if why.contains("is corrupt at offset")
+            && let Err(error) = self.read_log()
+        {
+            error.into()
+        } else {
+            why.into()
+        }
+    }
+
+    fn read_log(&self) -> Result<(), afterimage_engine::Error> {
+        let store = self.stepper.store();
+        let mut next = store.first_index();
+        while next <= store.last_index() {
+            next = next + store.entries(next, usize::MAX)?.len() as u64;
+        }
+        Ok(())
     }
 
     /// Runs the async tasks, and passes on their outputs.
@@ -404,21 +443,4 @@ impl OpenRaft {
 fn leader(raft: &Raft) -> Option<NodeId> {
     let leader = raft.metrics().borrow_watched().current_leader;
     leader.filter(|id| id != raft.node_id()).map(NodeId)
-}
-
-/// OpenRaft keeps only the text of an error. If that is a fault of the simulated disk, or a full
-/// disk, this returns `Poisoned`, which the simulator does not count as a bug.
-fn error_from_text(why: &str) -> Error {
-    const FAULTS: [&str; 5] = [
-        "injected",
-        "the power is off",
-        "read-only since an error",
-        "is unreadable",
-        "the disk is full",
-    ];
-    if FAULTS.iter().any(|fault| why.contains(fault)) {
-        afterimage_engine::Error::Poisoned.into()
-    } else {
-        why.into()
-    }
 }

@@ -14,6 +14,8 @@
 //! - A leader that was removed commits nothing more. In OpenRaft it leads on for a moment
 //!   (`removed_leader_step_down`), with the majority of the others. What it commits then is not
 //!   shown.
+//! - A member acts on the report of its open, so reporting an ambiguous tail excuses the loss of
+//!   damaged entries. OpenRaft never gets that report, so the checkers do not get its warnings.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -152,6 +154,11 @@ impl Env for Observer {
             Event::Appended { entries } => {
                 self.note_entries(&entries);
                 Event::Appended { entries }
+            }
+            Event::Recovered(mut report) => {
+                report.ambiguous_tail = false;
+                report.bad_hard_state_slot = false;
+                Event::Recovered(report)
             }
             Event::HardStateSubmitted { hard_state } => Event::HardStateSubmitted {
                 hard_state: self.with_noted_vote(hard_state),

@@ -1,6 +1,8 @@
 //! Runs OpenRaft in the simulated cluster. The outcome of a single seed changes whenever the code
 //! does, so each campaign runs many seeds.
 
+mod damage;
+
 use std::process::Command;
 
 use afterimage_openraft_sim::OpenRaft;
@@ -12,11 +14,11 @@ fn openraft_passes_a_campaign() {
     Campaign::new().seeds(60).run::<OpenRaft>().assert();
 }
 
-/// Each planted bug (mutant) must make some seed fail.
+/// Each planted bug (mutant) must make some seed fail. The one that needs damage has its own test.
 #[test]
 fn every_planted_bug_is_found() {
-    for mutant in OpenRaft::MUTANTS {
-        let name = mutant.name;
+    let names = OpenRaft::MUTANTS.iter().map(|mutant| mutant.name);
+    for name in names.filter(|name| *name != damage::SEEDED_BUG) {
         let campaign = Campaign::new().seeds(400).mutant(name);
         let found = campaign.run::<OpenRaft>().failure;
         let found = found.unwrap_or_else(|| panic!("{name} survives"));
