@@ -70,10 +70,7 @@ pub fn search_from<'a>(
     let old_or_new = comparison == Some(&Comparison::OldOrNew);
     // Old-or-new runs no recovery that a second crash could interrupt.
     let depth = explore.depth.clamp(1, if old_or_new { 1 } else { 2 });
-    let (sound_max, kept_for_second) = match depth {
-        ..=1 => (0, Duration::ZERO),
-        _ => (SOUND_MAX, explore.time / 3),
-    };
+    let (sound_max, kept_for_second) = share_of_second_crashes(depth, explore.time);
     let mut budget = Budget::new(explore.time - kept_for_second, watch);
     budget.earlier = Some(earlier);
     budget.share_with_fix();
@@ -113,10 +110,10 @@ pub fn search_from<'a>(
     let caveats = checker.oracle.caveats(&explained.findings)?;
     // A finding shows that the check can fail.
     let empty = nothing_to_lose(recording, &end, explore, checking)?;
-    let blind_check = blind_check.or(empty.filter(|_| explained.findings.is_empty()));
-    let blind_check = blind_check.filter(|_| !caveats.left_out.iter().any(sees_nothing));
-    let is_stopped = outcome.checkpoint.is_some() || later_saves.left_out.contains(&Omission::LaterSavesStopped);
-    let resume = is_stopped.then(|| earlier.with(outcome.checkpoint.unwrap_or_default(), wall, later_saves.passed));
+    let blind_check = (blind_check.or(empty.filter(|_| explained.findings.is_empty())))
+        .filter(|_| !caveats.left_out.iter().any(sees_nothing));
+    let is_stopped = outcome.is_stopped || later_saves.left_out.contains(&Omission::LaterSavesStopped);
+    let resume = is_stopped.then(|| earlier.with(outcome.checkpoint, wall, later_saves.passed));
     let omissions = (caveats.left_out.into_iter().chain(blind_check))
         .chain(hidden_states(recording, !old_or_new))
         .chain(unrecorded(recording, checking))
@@ -157,18 +154,24 @@ pub fn search_from<'a>(
     };
     checker.verify()?;
     report.add_omissions(omissions);
+    let of_sandbox = checker.oracle.executor().and(checking.sandbox.note());
     report.notes.extend(recording.notes_on_disks());
     report.notes.extend(caveats.notes);
-    if checker.oracle.executor().is_some() {
-        report.notes.extend(checking.sandbox.note());
-    }
-    report.notes.extend(earlier.note());
+    (report.notes).extend(of_sandbox.into_iter().chain(earlier.note()));
     Ok(TestResult {
         resume,
         recording,
         found,
         report,
     })
+}
+
+/// How many sound states are kept for second crashes, and how much of the `time`.
+fn share_of_second_crashes(depth: u32, time: Duration) -> (usize, Duration) {
+    match depth {
+        ..=1 => (0, Duration::ZERO),
+        _ => (SOUND_MAX, time / 3),
+    }
 }
 
 /// The gap, if no line promises the new data and no old file is at stake.

@@ -42,7 +42,7 @@ use judge::{Judge, Outcome, Runs};
 use rerun::{Rerunner, SavingLines, view};
 pub(crate) use restarts::restart_beside_leftovers;
 use sample::{LastEvent, Sampled, Sampler, Tear};
-use search::NextRunSearch;
+use search::search_next_run;
 use transient::Transients;
 
 const MANUAL: &str = "docs/io-errors.md#after-a-crash";
@@ -258,13 +258,12 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
         let lines = saving_lines
             .iter()
             .flat_map(|lines| [lines.first, lines.last]);
-        let lines = lines.filter_map(|line| recording.printed().nth(line - 1));
-        let search = NextRunSearch::new(checker, recording, lines.collect());
+        let lines = Vec::from_iter(lines.filter_map(|line| recording.printed().nth(line - 1)));
         let mut result = Ok(());
         while let Some(state) = self.next(&mut queue, tested)
             && budget.spent() < until
         {
-            match self.test_after(state, &mut judge, &search, tested, until) {
+            match self.test_after(state, &mut judge, &lines, tested, until) {
                 Ok(ControlFlow::Continue(())) => drop(queue.pop_front()),
                 Ok(ControlFlow::Break(())) => queue.clear(),
                 Err(stop) => {
@@ -284,7 +283,7 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
         &self,
         state: &Sampled,
         judge: &mut Judge<'_, '_>,
-        search: &NextRunSearch<'_, '_>,
+        saving_lines: &[&str],
         tested: &mut Tested,
         until: Duration,
     ) -> Result<ControlFlow<()>, Stop> {
@@ -301,7 +300,7 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
         {
             let (mut gaps, known) = (BTreeSet::new(), self.checker.set_aside());
             if let Some(run) = judge.runs.recording_after(state) {
-                tested.failed = search.search(&state.crash, run, until, &mut gaps)?;
+                tested.failed = search_next_run(self.checker, &state.crash, run, saving_lines, until, &mut gaps)?;
             }
             if tested.failed.is_none() && gaps.is_empty() && self.checker.set_aside() == known {
                 tested.passed.insert(key, pass);

@@ -73,15 +73,14 @@ pub(crate) struct Searched {
 }
 
 impl Continued {
-    /// `first`: the options of the search of first crashes.
-    pub fn search(self, first: Options, check: &dyn StateChecker) -> Result<Searched, Trouble> {
+    /// The crash points up to `searched` events are left out. `first`: the options of the search of first crashes.
+    pub fn search(self, searched: usize, first: Options, check: &dyn StateChecker) -> Result<Searched, Trouble> {
         let options = Options {
             // For the second crash, the most likely disk states are enough.
             level: Level::Prefixes,
             then_posix: false,
             sound_max: 0,
-            // After a kill, the first search has tried the points before the recovery's events.
-            safe_events: self.program_events + usize::from(self.program_events > 0),
+            safe_events: searched + usize::from(searched > 0),
             // The work is already sharded by first crash, so do not shard it again.
             shard: Shard::ALL,
             ..first
@@ -91,7 +90,7 @@ impl Continued {
         let fixes = Fixes::verify(&self.recording, options, check, &mut outcome);
         let gaps = outcome.coverage.gaps();
         Ok(Searched {
-            is_stopped: outcome.checkpoint.is_some(),
+            is_stopped: outcome.is_stopped,
             gaps: gaps
                 .map(|(class, what)| Omission::InRecovery(class, what.clone()))
                 .collect(),
@@ -190,7 +189,9 @@ pub(crate) fn crash_recoveries(
             promised: *promised,
             before: progress,
         };
-        let searched = continued.search(explore.options, &second_check)?;
+        // After a kill, the first search has tried the points before the recovery's events.
+        let tried = continued.program_events;
+        let searched = continued.search(tried, explore.options, &second_check)?;
         if searched.failed.is_some() {
             second.failed = searched.failed;
             break;

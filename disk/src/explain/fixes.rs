@@ -182,7 +182,7 @@ impl ReplacementTrial<'_> {
             let is_own = new.kill || new.unexplained || is_like(example, new);
             !is_own && first.findings.iter().any(|old| is_like(old, new))
         };
-        if second.checkpoint.is_some() && rest.iter().all(|it| it.unexplained || is_reported(it)) {
+        if second.is_stopped && rest.iter().all(|it| it.unexplained || is_reported(it)) {
             return Err(Trial::Stopped);
         }
         let lacks_sync = |found: &Finding| found.kind == Kind::MissingSync;

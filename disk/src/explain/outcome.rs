@@ -31,8 +31,10 @@ pub struct SearchOutcome {
     pub suppressed: u64,
     /// How many states got [`Verdict::Suppressed`](super::Verdict::Suppressed).
     pub suppressed_by_checker: u64,
-    /// If the search was stopped: what [`resume_search`] needs to go on.
-    pub checkpoint: Option<Checkpoint>,
+    /// Whether the search was told to stop before its end.
+    pub is_stopped: bool,
+    /// What [`resume_search`] needs to get this far without a check.
+    pub checkpoint: Checkpoint,
     /// What ended the search, unless it finished or was told to stop.
     pub error: Option<SearchError>,
     /// The files of the finding about rewrites, which shows only one of them.
@@ -112,6 +114,7 @@ fn outcome_of(recording: &Recording, options: &Options, verdicts: Verdicts<'_>) 
     coverage.merge(&left_out);
     let progress = verdicts.progress();
     let by_checker = verdicts.suppressed();
+    let is_stopped = verdicts.is_stopped();
     let (checkpoint, error) = verdicts.finish();
     let flaky = match &error {
         Some(SearchError::Flaky(message)) => Some(message.clone()),
@@ -130,6 +133,7 @@ fn outcome_of(recording: &Recording, options: &Options, verdicts: Verdicts<'_>) 
         coverage,
         suppressed,
         suppressed_by_checker: by_checker.len() as u64,
+        is_stopped,
         checkpoint,
         error,
         rewritten,

@@ -87,11 +87,10 @@ impl<'a> Verdicts<'a> {
         suppressed.map(|(state, _)| *state).collect()
     }
 
-    /// The checkpoint of a stopped search, and the error.
-    pub fn finish(self) -> (Option<Checkpoint>, Option<SearchError>) {
+    /// The checkpoint, and the error.
+    pub fn finish(self) -> (Checkpoint, Option<SearchError>) {
         let known = self.known.into_inner();
-        let checkpoint = || self.earlier.with(&known.results, known.progress);
-        (known.is_stopped.then(checkpoint), known.error)
+        (self.earlier.with(&known.results, known.progress), known.error)
     }
 
     pub fn key(&self, moment: &ReplayedDisk, image: u64) -> StateKey {

@@ -285,7 +285,7 @@ fn a_resumed_search_ends_like_one_that_was_never_stopped_and_repeats_no_pass() {
             resume_search(&recording, on(case.profile), &check, earlier)
         };
         let half = whole.explained.progress.checks / 2;
-        let stopped = resume(half, &Checkpoint::default()).checkpoint.unwrap();
+        let stopped = resume(half, &Checkpoint::default()).checkpoint;
         reached.extend((!passed.lock().unwrap().is_empty()).then_some(SAVED));
         let resumed = resume(u64::MAX, &stopped);
         assert!(stopped.is_reached(&resumed.explained.progress));

@@ -4,7 +4,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::mpsc;
 use std::time::{Duration, SystemTime};
-use std::{env, panic, thread};
+use std::{env, fs, panic, thread};
 
 use afterimage_disk::explore::{Acks, Explore, Outcome};
 
@@ -220,4 +220,24 @@ fn a_search_that_a_limit_ends_can_be_refused() {
     assert_finds(&hasty, &["INCOMPLETE", "`time_limit` was reached"]);
     assert_eq!(hasty.schedules, 1);
     explore_with(demanding, |it| it, |acks| put(1, acks)).assert();
+}
+
+#[test]
+fn a_loss_is_searched_on_ext4_before_the_report_says_what_happens_there() {
+    let mount = afterimage_libc::mount("/sim");
+    let scheduled = mount.schedule_threads(Explore::new()).run(
+        |_, acks| {
+            fs::create_dir("/sim/wal")?;
+            fs::write("/sim/wal/tmp", "object")?;
+            fs::rename("/sim/wal/tmp", "/sim/wal/1")?;
+            acks.ack(1);
+            Ok(())
+        },
+        |_, acked| match fs::read("/sim/wal/1") {
+            Err(_) if !acked.is_empty() => Err("the object is lost".into()),
+            _ => Ok(()),
+        },
+    );
+    let text = scheduled.explored.failure.expect("it is lost").explanation;
+    assert!(text.contains("also occurs on ext4-ordered"), "{text}");
 }

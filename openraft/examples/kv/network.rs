@@ -17,6 +17,10 @@ use openraft::{BasicNode, OptionalSend, RaftNetworkFactory};
 use crate::Types;
 use crate::wire::{Connection, Reply, Request};
 
+/// OpenRaft offers its heartbeat interval as the deadline of an append. If a round trip and a sync
+/// take longer than the deadline, replication stalls.
+const APPEND_TIMEOUT_MIN: Duration = Duration::from_secs(2);
+
 #[derive(Clone)]
 pub struct Network;
 
@@ -85,7 +89,8 @@ impl RaftNetworkV2<Types> for Peer {
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendResult<Types>, RPCError<Types>> {
-        match self.call(Request::Append(rpc), option.hard_ttl()).await? {
+        let timeout = option.hard_ttl().max(APPEND_TIMEOUT_MIN);
+        match self.call(Request::Append(rpc), timeout).await? {
             Reply::Append(response) => Ok(response.map_err(Into::into)),
             other => Err(to_unreachable(unexpected(&other)).into()),
         }

@@ -1,6 +1,7 @@
 //! Searches the crashes of a next run, with the code that searches those of the first.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 
 use afterimage_disk::explain::Crash;
@@ -9,87 +10,59 @@ use afterimage_disk::recording::{Outline, role};
 use super::Stop;
 use crate::check::{Checker, NextRun, NextRunCheck};
 use crate::omission::Omission;
-use crate::recording::Recording;
 use crate::recovery::{Continued, Recovery, SecondRun};
 
-/// So many events of a next run are crashed even if they repeat those of the first.
-const EVENTS_MIN: usize = 64;
-
-/// The operations up to an acknowledgement or the exit, each as its kind and the [`role`] of its file.
-type Save = Vec<(&'static str, String)>;
-
-pub(super) struct NextRunSearch<'a, 'c> {
-    checker: &'a Checker<'c>,
-    /// Some lines with which the first run acknowledges a save.
-    saving_lines: Vec<&'a str>,
-    /// The saves of the first run.
-    searched: BTreeSet<Save>,
-}
-
-impl<'a, 'c> NextRunSearch<'a, 'c> {
-    pub fn new(checker: &'a Checker<'c>, first: &Recording, saving_lines: Vec<&'a str>) -> Self {
-        NextRunSearch {
-            checker,
-            saving_lines,
-            searched: saves(first, /* from */ 0)
-                .into_iter()
-                .map(|(save, _)| save)
-                .collect(),
-        }
-    }
-
-    /// Returns the run with its findings if it has any, and adds its gaps to `left_out`.
-    pub fn search(
-        &self,
-        first: &Crash,
-        run: &NextRun,
-        until: Duration,
-        left_out: &mut BTreeSet<Omission>,
-    ) -> Result<Option<Recovery>, Stop> {
-        let check = NextRunCheck::new(self.checker, run, &self.saving_lines, until)?;
-        let check = check.ok_or(Stop::OutOfTime)?;
+/// Returns the run with its findings if it has any, and adds its gaps to `left_out`. `saving_lines`: some
+/// lines with which the first run acknowledges a save.
+pub(super) fn search_next_run(
+    checker: &Checker<'_>,
+    first: &Crash,
+    run: &NextRun,
+    saving_lines: &[&str],
+    until: Duration,
+    left_out: &mut BTreeSet<Omission>,
+) -> Result<Option<Recovery>, Stop> {
+    let check = NextRunCheck::new(checker, run, saving_lines, until)?.ok_or(Stop::OutOfTime)?;
+    for events in new_saves(run) {
         let continued = Continued {
             run: SecondRun::Program,
             first: first.clone(),
             program_events: run.earlier_events,
-            recording: run.recording.until(self.end_of_news(run)),
+            recording: run.recording.until(events.end),
         };
-        let searched = continued.search(self.checker.explore.options, &check)?;
-        if searched.failed.is_none() {
-            if searched.is_stopped {
-                return Err(Stop::OutOfTime);
-            }
-            left_out.extend(searched.gaps);
+        let searched = continued.search(events.start, checker.explore.options, &check)?;
+        if searched.failed.is_some() {
+            return Ok(searched.failed);
+        } else if searched.is_stopped {
+            return Err(Stop::OutOfTime);
         }
-        Ok(searched.failed)
+        left_out.extend(searched.gaps);
     }
-
-    /// The number of events to search. A run that has recovered repeats the saves of the first, and would
-    /// take as long each time. So the search ends one save after the last that is unlike all of those.
-    fn end_of_news(&self, run: &NextRun) -> usize {
-        let all = run.recording.events.len();
-        let saves = saves(&run.recording, run.earlier_events);
-        let last_new = saves
-            .iter()
-            .rposition(|(save, _)| !self.searched.contains(save));
-        let end = saves.get(last_new.map_or(0, |index| index + 1));
-        end.map_or(all, |(_, end)| *end)
-            .max(run.earlier_events + EVENTS_MIN)
-            .min(all)
-    }
+    Ok(None)
 }
 
-/// Each save from this event on, with the number of events at its end.
-fn saves(recording: &Recording, from: usize) -> Vec<(Save, usize)> {
-    let outline = Outline::of(recording);
-    let (mut saves, mut save) = (Vec::new(), Save::new());
-    for (index, event) in recording.events.iter().enumerate().skip(from) {
-        save.push((event.op.kind(), role(&outline.steps[index].path)));
-        if event.op.is_print() || index + 1 == recording.events.len() {
-            // The number of writes depends on the data.
-            save.dedup();
-            saves.push((std::mem::take(&mut save), index + 1));
+/// The events to crash. A *save* is the operations up to an acknowledgement or the exit. The first of each
+/// kind meets what the crash has left, and those that repeat it would take as long as the first search again.
+fn new_saves(run: &NextRun) -> Vec<Range<usize>> {
+    let (events, outline) = (&run.recording.events, Outline::of(&run.recording));
+    let mut kinds = BTreeSet::new();
+    let mut ranges: Vec<Range<usize>> = Vec::new();
+    let mut end = run.earlier_events;
+    for of_save in events[run.earlier_events..].split_inclusive(|event| event.op.is_print()) {
+        let start = end;
+        end += of_save.len();
+        let operation = |event: usize| (events[event].op.kind(), role(&outline.steps[event].path));
+        let mut save = Vec::from_iter((start..end).map(operation));
+        // The number of writes depends on the data.
+        save.dedup();
+        // A line alone is cheap, and may promise what the crash has left unsynced.
+        if !kinds.insert(save) && of_save.len() > 1 {
+            continue;
+        }
+        match ranges.last_mut() {
+            Some(last) if last.end == start => last.end = end,
+            _ => ranges.push(start..end),
         }
     }
-    saves
+    ranges
 }

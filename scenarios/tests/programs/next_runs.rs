@@ -96,16 +96,21 @@ fn the_next_run_of_a_silent_program_is_crashed_too() {
 }
 
 #[test]
-fn a_long_next_run_is_searched_wherever_it_is_unlike_the_first() {
+fn the_first_save_of_each_kind_is_crashed_even_if_it_is_like_those_of_the_first_run() {
     require!(recorder());
-    let program = |compact: &str| {
-        let start = "[ ! -e t ] || crashed=yes; data=$(cat log)";
-        let saves =
-            "for i in $(seq 24); do echo $i > t; sync t; mv t count; sync .; echo saved; done";
-        let program = format!("{start}; {saves}; [ -z \"$crashed\" ] || {{ {compact}; }}");
-        shell("cat log count 2> /dev/null || :", &program)
+    // The reader takes the backup if the checkpoint is not whole. The close makes a new backup of it anyway.
+    let is_whole = "grep -aqsx end log";
+    let data = format!("if {is_whole} || [ ! -e backup ]; then cat log; else cat backup; fi");
+    let program = |may_replace: &str| {
+        let saves = "for i in 1 2 3; do echo x$(cat count) > t; sync t; mv t count; sync .; echo saved; done";
+        let keep = format!("if {may_replace}; then mv log backup; sync .; fi");
+        let close = "printf '%s\\n' \"$data\" > log; sync log .; rm -f backup; sync .";
+        let program = format!("data=$({data}); {saves}; {keep}; {close}");
+        shell(&format!("{data}; cat count 2> /dev/null || :"), &program)
     };
-    second_crash(&program("echo \"$data\" > log; sync log"), "");
+    let setup = "--setup 'echo end >> log; touch count'";
+    second_crash(&program("[ -e log ]"), setup);
+    test(&program(is_whole), &format!("{OBSERVE} {setup}"), 0);
 }
 
 #[test]
