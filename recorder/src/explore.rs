@@ -105,14 +105,16 @@ pub fn search_from<'a>(
     // Second crashes get their share of the time even if the first search used up its own.
     budget.raise_limit(explore.time);
     let (mut second, left_out) = crash_recoveries(recording, explore, &checker, &explained)?;
-    second.failed = second.failed.or(later_saves.failed);
     second.is_complete &= explained.sound.len() < SOUND_MAX;
     let caveats = checker.oracle.caveats(&explained.findings)?;
+    let has_early_lines = caveats.left_out.iter().any(prints_early);
+    second.failed = second.failed.or(later_saves.failed.filter(|_| !has_early_lines));
     // A finding shows that the check can fail.
     let empty = nothing_to_lose(recording, &end, explore, checking)?;
     let blind_check = (blind_check.or(empty.filter(|_| explained.findings.is_empty())))
         .filter(|_| !caveats.left_out.iter().any(sees_nothing));
-    let is_stopped = outcome.is_stopped || later_saves.left_out.contains(&Omission::LaterSavesStopped);
+    let is_stopped =
+        outcome.is_stopped || later_saves.left_out.contains(&Omission::LaterSavesStopped);
     let resume = is_stopped.then(|| earlier.with(outcome.checkpoint, wall, later_saves.passed));
     let omissions = (caveats.left_out.into_iter().chain(blind_check))
         .chain(hidden_states(recording, !old_or_new))
@@ -202,6 +204,11 @@ fn nothing_to_lose(
 fn unmatched(known: &[String], matched: &[BTreeSet<String>]) -> Vec<String> {
     let is_unmatched = |text: &&String| !matched.iter().any(|texts| texts.contains(*text));
     known.iter().filter(is_unmatched).cloned().collect()
+}
+
+/// Such a gap is the cause of what a next run seems to promise and lose.
+fn prints_early(omission: &Omission) -> bool {
+    matches!(omission, Omission::PrintsEarly | Omission::SavesAfterLine)
 }
 
 /// Such a gap is the cause of any that a probe of the check finds.

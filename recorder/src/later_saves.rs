@@ -300,7 +300,14 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
         {
             let (mut gaps, known) = (BTreeSet::new(), self.checker.set_aside());
             if let Some(run) = judge.runs.recording_after(state) {
-                tested.failed = search_next_run(self.checker, &state.crash, run, saving_lines, until, &mut gaps)?;
+                tested.failed = search_next_run(
+                    self.checker,
+                    &state.crash,
+                    run,
+                    saving_lines,
+                    until,
+                    &mut gaps,
+                )?;
             }
             if tested.failed.is_none() && gaps.is_empty() && self.checker.set_aside() == known {
                 tested.passed.insert(key, pass);

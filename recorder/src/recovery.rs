@@ -74,7 +74,12 @@ pub(crate) struct Searched {
 
 impl Continued {
     /// The crash points up to `searched` events are left out. `first`: the options of the search of first crashes.
-    pub fn search(self, searched: usize, first: Options, check: &dyn StateChecker) -> Result<Searched, Trouble> {
+    pub fn search(
+        self,
+        searched: usize,
+        first: Options,
+        check: &dyn StateChecker,
+    ) -> Result<Searched, Trouble> {
         let options = Options {
             // For the second crash, the most likely disk states are enough.
             level: Level::Prefixes,

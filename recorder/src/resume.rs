@@ -24,9 +24,18 @@ pub struct Resume {
 
 impl Resume {
     /// Adds the passes of a later search.
-    pub(crate) fn with(&self, checkpoint: Checkpoint, wall: Duration, mut next_runs: BTreeMap<String, Pass>) -> Resume {
+    pub(crate) fn with(
+        &self,
+        checkpoint: Checkpoint,
+        wall: Duration,
+        mut next_runs: BTreeMap<String, Pass>,
+    ) -> Resume {
         next_runs.extend(self.next_runs.clone());
-        Resume { checkpoint, wall, next_runs }
+        Resume {
+            checkpoint,
+            wall,
+            next_runs,
+        }
     }
 
     pub(crate) fn note(&self) -> Option<String> {
@@ -36,6 +45,8 @@ impl Resume {
             0 => String::new(),
             runs => format!(" and {} after a crash", plural(runs, "run")),
         };
-        (verdicts > 0).then(|| format!("resumed with the verdicts of {states}{and_runs} from an earlier search"))
+        (verdicts > 0).then(|| {
+            format!("resumed with the verdicts of {states}{and_runs} from an earlier search")
+        })
     }
 }

@@ -90,7 +90,10 @@ impl<'a> Verdicts<'a> {
     /// The checkpoint, and the error.
     pub fn finish(self) -> (Checkpoint, Option<SearchError>) {
         let known = self.known.into_inner();
-        (self.earlier.with(&known.results, known.progress), known.error)
+        (
+            self.earlier.with(&known.results, known.progress),
+            known.error,
+        )
     }
 
     pub fn key(&self, moment: &ReplayedDisk, image: u64) -> StateKey {

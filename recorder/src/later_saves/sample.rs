@@ -70,7 +70,11 @@ pub(super) struct Sampled {
 impl Sampled {
     /// Tells it from the other crashes of its recording.
     pub fn key(&self) -> String {
-        let beside = if self.temp_files.is_some() { " temp" } else { "" };
+        let beside = if self.temp_files.is_some() {
+            " temp"
+        } else {
+            ""
+        };
         format!("{}{beside}", self.crash)
     }
 

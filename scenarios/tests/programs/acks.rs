@@ -59,6 +59,20 @@ fn lines_that_leave_no_doubt_need_no_option() {
 }
 
 #[test]
+fn a_line_may_name_its_data() {
+    require!(recorder());
+    let save = |data: &str, line: &str| format!("{}; echo {line}", REPLACE.replace("echo new", data));
+    for (data, line, status) in [
+        ("echo user bob", "bob", 0),
+        ("echo user bob; echo age of alice", "bob", 3),
+        ("echo age of alice", "closed after alice", 3),
+    ] {
+        let program = format!("{}; {}", save("echo user alice", "alice"), save(data, line));
+        test(&shell("cat log", &program), ONLY_FIRST_RUN, status);
+    }
+}
+
+#[test]
 fn other_lines_promise_nothing_in_any_run() {
     require!(recorder());
     let program = format!(

@@ -150,12 +150,12 @@ fn a_check_must_miss_more_than_the_first_save() {
     assert_blind(&shell, "--check ./exists", "./program", "the first save");
     write("save 1; echo saved 1; save 2; echo saved 2");
     assert_sees(&shell, "--check ./counts", "./program");
-    for no_data in ["touch closed; echo done", "save 1; echo saved 1"] {
-        write(&format!("save 1; echo saved 1; {no_data}"));
-        assert_sees(&shell, "--check ./exists", "./program");
-    }
-    write("save 1; echo ok, saved 1; touch closed; echo done");
+    write("save 1; echo saved 1; save 1; echo saved 1");
     assert_sees(&shell, "--check ./exists", "./program");
+    // Only the user knows whether such a line stands for the new file.
+    write("save 1; echo saved 1; touch closed; echo done");
+    assert_blind(&shell, "--check ./exists", "./program", "--ack");
+    assert_sees(&shell, "--check ./exists --ack saved", "./program");
 }
 
 #[test]

@@ -58,7 +58,11 @@ fn an_observer_must_work_at_each_acknowledgement() {
     test(&shell("cat f", unnamed), &options, 1);
     // A line before the store exists acknowledges nothing.
     let greets = "echo 1 > t; echo hello; sync t; mv t f; sync .; echo saved";
-    test(&shell("cat f", greets), &options, 0);
+    let (text, _) = test(&shell("cat f", greets), &options, 3);
+    assert_has(&text, &["--ack", "!finding on"]);
+    test(&shell("cat f", greets), &format!("{options} --ack saved"), 0);
+    let twice = format!("{greets}; {}", greets.replace("1 > t; echo hello", "2 > t"));
+    test(&shell("cat f", &twice), &options, 0);
 }
 
 #[test]
@@ -146,12 +150,13 @@ fn a_later_save_must_survive_a_power_cut() {
         shell(SHOW, &format!("{OPEN}; {repair}; {save}; echo saved"))
     };
     let (text, _) = later_finding(&program(":"), "");
-    assert_has(&text, &["the power is cut again"]);
+    assert_has(&text, &["in the run after a crash", "fix: fsync log"]);
     assert_quiet(&program("sync"), "");
     // A sync that each run lacks is one cause, which the first crash shows.
     let never_syncs = "for i in 1 2; do echo $i > t; mv t f; echo $i; done";
     let (_, report) = test(&shell("cat f", never_syncs), OBSERVE, 1);
     assert_eq!(report["later_saves"]["findings"], json!([]));
+    assert_eq!(report["second_crash"], json!([]));
 }
 
 #[test]

@@ -91,8 +91,8 @@ fn the_next_run_of_a_silent_program_is_crashed_too() {
         );
         shell(&format!("{records} | tr -d ' '"), &program)
     };
-    second_crash(&program(":"), "--profile xfs");
-    test(&program("sync"), &format!("{OBSERVE} --profile xfs"), 0);
+    second_crash(&program(":"), "");
+    test(&program("sync"), OBSERVE, 0);
 }
 
 #[test]

@@ -89,15 +89,11 @@ fn kill_everywhere(shell: &Shell, from: &str) -> Option<Vec<String>> {
         let is_killed = output.status.success();
         let errors = String::from_utf8_lossy(&output.stderr);
         assert!(is_killed || errors.contains("was not killed"), "{errors}");
-        let read = |command: &str| {
-            let output = shell.run_expecting(&format!("cd {dir}/files; {command}"), 0);
-            String::from_utf8(output.stdout).unwrap()
-        };
-        let state = read("cat ../acks; ls; tail -v -n +1 * 2> /dev/null; stat -c %h data");
-        let missing = read(&format!(
-            "for n in $(sed -n 's/saved //p' ../acks); do {{ {RECORDS}; }} | grep -qx \"<$n>\" || echo $n; done"
-        ));
-        if !missing.is_empty() || errors.contains("File exists") {
+        let acked = "for n in $(sed -n 's/saved //p' ../acks)";
+        let missing = format!("{acked}; do grep -aqx \"<$n>\" data || echo missing; done");
+        let look = format!("cd {dir}/files; {missing}; cat ../acks; stat -c '%n %h' *; grep -rs ^; :");
+        let state = String::from_utf8(shell.run_expecting(&look, 0).stdout).unwrap();
+        if state.contains("missing") || errors.contains("File exists") {
             return None;
         }
         dirs.extend(seen.insert(state).then_some(dir));

@@ -200,7 +200,10 @@ fn a_search_that_is_stopped_among_the_next_runs_goes_on_with_the_rest() {
     require!(recorder());
     // Counts the runs beside the temporary file, and interrupts the command at the second.
     let count = "echo >> \"$RUNS\"; [ \"$(wc -l < \"$RUNS\")\" != 2 ] || { kill -INT $PPID; until grep -q stopping <&3; do :; done; }";
-    let shell = super::restarts::shell("cat log", &format!("if [ -e t ]; then {count}; fi; {REPLACE}; echo saved"));
+    let shell = super::restarts::shell(
+        "cat log",
+        &format!("if [ -e t ]; then {count}; fi; {REPLACE}; echo saved"),
+    );
     shell.run_expecting("mkdir runs state", 0);
     let run = |options: &str, status| {
         let command = format!(
@@ -213,7 +216,10 @@ fn a_search_that_is_stopped_among_the_next_runs_goes_on_with_the_rest() {
     let (stopped, first) = run("", 130);
     let (resumed, second) = run(&format!("--resume {}", stopped["resume_file"]), 0);
     let (whole, third) = run("", 0);
-    assert_has(&resumed["notes"].to_string(), &["after a crash from an earlier search"]);
+    assert_has(
+        &resumed["notes"].to_string(),
+        &["after a crash from an earlier search"],
+    );
     assert_eq!(resumed["later_saves"], whole["later_saves"]);
     assert_eq!(resumed["complete"], true);
     assert!(second - first < third - second);

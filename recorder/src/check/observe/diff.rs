@@ -87,6 +87,11 @@ pub fn lines_added(earlier: &Observation, later: &Observation) -> usize {
     lines.map_or(usize::from(earlier != later), |lines| lines.added.len())
 }
 
+/// The lines that only `later` has. It is empty if an output is too large to keep.
+pub fn added_lines<'a>(earlier: &'a Observation, later: &'a Observation) -> Vec<&'a [u8]> {
+    Lines::of(earlier, later).map_or_default(|lines| lines.added)
+}
+
 pub fn difference(expected: &Observation, seen: &Observation) -> String {
     if !end_alike(&expected.verdict, &seen.verdict) {
         let [expected, seen] = [expected, seen].map(|one| match &one.verdict {

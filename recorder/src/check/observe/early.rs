@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use afterimage_disk::__private::{SAVES_MAX, changed_paths, ignored_kind, kind_of};
 use afterimage_disk::recording::quoted;
 
-use super::diff::lines_added;
+use super::diff::{added_lines, lines_added};
 use super::{Moment, Observer};
 use crate::acks::AckTexts;
 use crate::omission::Omission;
@@ -126,7 +126,7 @@ fn unclear_line<'a>(observer: &Observer<'a>, are_given: bool) -> Option<&'a str>
                 waiting.extend((!is_greeting && !trailing.contains(kind)).then_some(kind));
             }
             Some(true) => {
-                let is_farewell = line == last_change && line > 0 && counts[kind] == 1;
+                let is_farewell = line == last_change && line > 0 && counts[kind] == 1 && !names_its_data(observer, &lines, line);
                 if waiting.iter().any(|idle| *idle != kind) || is_farewell && !are_given {
                     return Some(lines[line]);
                 }
@@ -135,6 +135,22 @@ fn unclear_line<'a>(observer: &Observer<'a>, are_given: bool) -> Option<&'a str>
         }
     }
     None
+}
+
+/// Whether each line of new data has a word of this printed line that no earlier one has, such as its key.
+fn names_its_data(observer: &Observer<'_>, lines: &[&str], line: usize) -> bool {
+    fn words(text: &str) -> impl Iterator<Item = &str> {
+        let pieces = text.split(|letter: char| !letter.is_alphanumeric());
+        pieces.filter(|word| !word.is_empty())
+    }
+    let earlier = BTreeSet::from_iter(lines[..line].iter().copied().flat_map(words));
+    let own = BTreeSet::from_iter(words(lines[line]).filter(|word| !earlier.contains(word)));
+    let [Some(before), Some(after)] = [line, line + 1].map(|mark| observer.marks[mark].seen.get()) else {
+        return false;
+    };
+    let added = added_lines(before, after);
+    let is_named = |new: &&[u8]| words(&String::from_utf8_lossy(new)).any(|word| own.contains(word));
+    !added.is_empty() && added.iter().all(is_named)
 }
 
 /// Whether the data has changed since the previous line. `None` if that was not observed.

@@ -190,13 +190,16 @@ impl Single {
         };
         self.ledger.is_some()
             && self.is_space_limited
-            && free().zip(FileSizes::read(&self.disk)).is_some_and(is_short)
+            && free()
+                .zip(FileSizes::read(&self.disk))
+                .is_some_and(is_short)
     }
 
     pub(super) fn expect_done(&mut self, task: Task, step: Step) {
         // The writer decides to wait some steps before it says so, and space may return in between.
         self.attempt_may_keep_room |= task == Task::Writer && self.may_keep_room();
-        let keeps_room = (task, step) == (Task::Writer, Step::Stalled) && self.attempt_may_keep_room;
+        let keeps_room =
+            (task, step) == (Task::Writer, Step::Stalled) && self.attempt_may_keep_room;
         self.found_disk_full |= keeps_room;
         let Some(up) = &mut self.up else { return };
         let may_lack_space = keeps_room || (self.found_disk_full && self.attempt_may_fail);
