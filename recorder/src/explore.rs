@@ -108,7 +108,9 @@ pub fn search_from<'a>(
     second.is_complete &= explained.sound.len() < SOUND_MAX;
     let caveats = checker.oracle.caveats(&explained.findings)?;
     let has_early_lines = caveats.left_out.iter().any(prints_early);
-    second.failed = second.failed.or(later_saves.failed.filter(|_| !has_early_lines));
+    second.failed = second
+        .failed
+        .or(later_saves.failed.filter(|_| !has_early_lines));
     // A finding shows that the check can fail.
     let empty = nothing_to_lose(recording, &end, explore, checking)?;
     let blind_check = (blind_check.or(empty.filter(|_| explained.findings.is_empty())))

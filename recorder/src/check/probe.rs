@@ -3,6 +3,8 @@
 //! A check that works rejects the initial files once a save is acknowledged, and the files of that
 //! first save once another is. It also rejects files that are spoiled. Several lines are tried, because the program may delete what it has saved.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use afterimage_disk::__private::{
     SAVES_MAX, Spoiled, changed_paths, ignored_kind, kind_of, saves_only_names,
 };
@@ -63,27 +65,48 @@ fn ignored_kind_of_line(
     executor: &Executor<'_>,
     recording: &Recording,
 ) -> Result<Option<Omission>, Trouble> {
-    let lines = Vec::from_iter(recording.printed().take(SAVES_MAX));
+    let lines = Vec::from_iter(recording.printed());
     if lines.iter().all(|line| kind_of(line) == kind_of(lines[0])) {
         return Ok(None);
     }
+    let probed = lines_of_each_kind(&lines);
     let disk = prepare(recording, Profile::EXT4_ORDERED).map_err(Trouble::Play)?;
-    let mut disks = vec![disk.fork()];
     let mut player = Player::new(recording, &disk).map_err(Trouble::Play)?;
+    let (mut saves, mut before_saves) = (Vec::new(), Vec::new());
+    let (mut before, mut printed) = (disk.fork(), 0);
     for (index, event) in recording.events.iter().enumerate() {
-        if disks.len() > lines.len() {
+        if saves.len() == probed.len() {
             break;
         }
         player.play_event(index).map_err(Trouble::Play)?;
-        disks.extend(event.op.is_print().then(|| disk.fork()));
+        if !event.op.is_print() {
+            continue;
+        }
+        let before = std::mem::replace(&mut before, disk.fork());
+        if probed[saves.len()] == printed {
+            let [old, new] = [&before, &disk].map(tmpdir::visible_entries);
+            saves.push((lines[printed], changed_paths(&old, &new)));
+            before_saves.push(before);
+        }
+        printed += 1;
     }
-    let entries = Vec::from_iter(disks.iter().map(tmpdir::visible_entries));
-    let changes = entries
-        .array_windows()
-        .map(|[before, after]| changed_paths(before, after));
-    let saves = Vec::from_iter(lines.iter().copied().zip(changes));
-    let ignored = ignored_kind(&saves, |index| executor.accepts(&disks[index], index + 1))?;
-    Ok(ignored.map(|index| Omission::IgnoresKind(quoted(lines[index]))))
+    let ignored = ignored_kind(&saves, |save| {
+        executor.accepts(&before_saves[save], probed[save] + 1)
+    })?;
+    Ok(ignored.map(|save| Omission::IgnoresKind(quoted(saves[save].0))))
+}
+
+/// The indexes of the first lines, and of the first of each kind that recurs, wherever it begins.
+pub(super) fn lines_of_each_kind(lines: &[&str]) -> Vec<usize> {
+    let mut kinds: BTreeMap<String, Vec<usize>> = BTreeMap::new();
+    for (index, line) in lines.iter().enumerate() {
+        kinds.entry(kind_of(line)).or_default().push(index);
+    }
+    let recurring = kinds.into_values().filter(|members| members.len() > 1);
+    let of_kinds = recurring.flat_map(|members| members.into_iter().take(PROBED_LINES_MAX));
+    Vec::from_iter(BTreeSet::from_iter(
+        of_kinds.chain(0..lines.len().min(SAVES_MAX)),
+    ))
 }
 
 /// The gap, if the check of a program without lines accepts that both the old and the new files are gone.

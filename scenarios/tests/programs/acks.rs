@@ -61,7 +61,8 @@ fn lines_that_leave_no_doubt_need_no_option() {
 #[test]
 fn a_line_may_name_its_data() {
     require!(recorder());
-    let save = |data: &str, line: &str| format!("{}; echo {line}", REPLACE.replace("echo new", data));
+    let save =
+        |data: &str, line: &str| format!("{}; echo {line}", REPLACE.replace("echo new", data));
     for (data, line, status) in [
         ("echo user bob", "bob", 0),
         ("echo user bob; echo age of alice", "bob", 3),

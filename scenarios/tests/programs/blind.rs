@@ -80,6 +80,12 @@ fn a_check_must_verify_each_kind_of_line() {
         "stored order1",
     );
     assert_sees(&shell, &observe("user* order*"), &program("stored"));
+    let late = program("stored").replace(
+        "; for i in 1 2;",
+        "; for i in $(seq 16); do echo hello; done; for i in 1 2;",
+    );
+    assert_blind(&shell, check("user"), &late, "stored order1");
+    assert_blind(&shell, &observe("user*"), &late, "stored order1");
 }
 
 #[test]

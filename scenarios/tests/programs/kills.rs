@@ -60,7 +60,11 @@ fn an_observer_must_work_at_each_acknowledgement() {
     let greets = "echo 1 > t; echo hello; sync t; mv t f; sync .; echo saved";
     let (text, _) = test(&shell("cat f", greets), &options, 3);
     assert_has(&text, &["--ack", "!finding on"]);
-    test(&shell("cat f", greets), &format!("{options} --ack saved"), 0);
+    test(
+        &shell("cat f", greets),
+        &format!("{options} --ack saved"),
+        0,
+    );
     let twice = format!("{greets}; {}", greets.replace("1 > t; echo hello", "2 > t"));
     test(&shell("cat f", &twice), &options, 0);
 }

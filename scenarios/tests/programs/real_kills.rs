@@ -91,7 +91,8 @@ fn kill_everywhere(shell: &Shell, from: &str) -> Option<Vec<String>> {
         assert!(is_killed || errors.contains("was not killed"), "{errors}");
         let acked = "for n in $(sed -n 's/saved //p' ../acks)";
         let missing = format!("{acked}; do grep -aqx \"<$n>\" data || echo missing; done");
-        let look = format!("cd {dir}/files; {missing}; cat ../acks; stat -c '%n %h' *; grep -rs ^; :");
+        let look =
+            format!("cd {dir}/files; {missing}; cat ../acks; stat -c '%n %h' *; grep -rs ^; :");
         let state = String::from_utf8(shell.run_expecting(&look, 0).stdout).unwrap();
         if state.contains("missing") || errors.contains("File exists") {
             return None;

@@ -6,12 +6,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use afterimage_disk::__private::{SAVES_MAX, changed_paths, ignored_kind, kind_of};
+use afterimage_disk::__private::{changed_paths, ignored_kind, kind_of};
 use afterimage_disk::recording::quoted;
 
 use super::diff::{added_lines, lines_added};
 use super::{Moment, Observer};
 use crate::acks::AckTexts;
+use crate::check::probe::lines_of_each_kind;
 use crate::omission::Omission;
 use crate::tmpdir;
 
@@ -28,15 +29,12 @@ pub fn idle_lines(observer: &Observer<'_>) -> usize {
 /// The first line of a kind that has files of its own, and never adds to the observer's output.
 pub fn unshown_kind<'a>(observer: &Observer<'a>) -> Option<&'a str> {
     let marks = &observer.marks;
-    let lines = observer
-        .recording
-        .printed()
-        .zip(marks.windows(2))
-        .take(SAVES_MAX);
-    let saves = Vec::from_iter(lines.map(|(line, marks)| (line, changed_between(marks))));
-    let Ok(ignored) = ignored_kind(&saves, |index| {
-        let before = marks[index].seen.get();
-        Ok::<_, !>(before.is_some() && before == marks[index + 1].seen.get())
+    let lines = Vec::from_iter(observer.recording.printed());
+    let probed = lines_of_each_kind(&lines);
+    let save = |line: &usize| (lines[*line], changed_between(&marks[*line..]));
+    let saves = Vec::from_iter(probed.iter().map(save));
+    let Ok(ignored) = ignored_kind(&saves, |save| {
+        Ok::<_, !>(adds_data(observer, probed[save]) == Some(false))
     });
     Some(saves[ignored?].0)
 }
@@ -126,7 +124,10 @@ fn unclear_line<'a>(observer: &Observer<'a>, are_given: bool) -> Option<&'a str>
                 waiting.extend((!is_greeting && !trailing.contains(kind)).then_some(kind));
             }
             Some(true) => {
-                let is_farewell = line == last_change && line > 0 && counts[kind] == 1 && !names_its_data(observer, &lines, line);
+                let is_farewell = line == last_change
+                    && line > 0
+                    && counts[kind] == 1
+                    && !names_its_data(observer, &lines, line);
                 if waiting.iter().any(|idle| *idle != kind) || is_farewell && !are_given {
                     return Some(lines[line]);
                 }
@@ -145,11 +146,13 @@ fn names_its_data(observer: &Observer<'_>, lines: &[&str], line: usize) -> bool 
     }
     let earlier = BTreeSet::from_iter(lines[..line].iter().copied().flat_map(words));
     let own = BTreeSet::from_iter(words(lines[line]).filter(|word| !earlier.contains(word)));
-    let [Some(before), Some(after)] = [line, line + 1].map(|mark| observer.marks[mark].seen.get()) else {
+    let [Some(before), Some(after)] = [line, line + 1].map(|mark| observer.marks[mark].seen.get())
+    else {
         return false;
     };
     let added = added_lines(before, after);
-    let is_named = |new: &&[u8]| words(&String::from_utf8_lossy(new)).any(|word| own.contains(word));
+    let is_named =
+        |new: &&[u8]| words(&String::from_utf8_lossy(new)).any(|word| own.contains(word));
     !added.is_empty() && added.iter().all(is_named)
 }
 
