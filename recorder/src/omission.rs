@@ -101,7 +101,7 @@ pub(crate) enum Omission {
         "saving after a kill that leaves {names}: the program can't be run again ({why}). Make the \
          workload continue where it stopped, or pass --no-later-saves"
     )]
-    LockUntried { names: String, why: String },
+    LeftoverUntried { names: String, why: String },
     #[error(
         "a kill can leave {names}, beside which the program stops with an error ({message}). Remove it at the start"
     )]
@@ -377,7 +377,7 @@ impl Omission {
             HiddenStates { .. } | SavesElsewhere { .. } | OpensNothing { .. } | NoReference | NoOldFiles | NoOldFileChanged
             | IgnoresNewFiles(_) | Files(..) | RecoveriesInProcess | RecoveryUnseen | RecoveryFailed
             | RecoveryAsynchronous | LaterSavesUnlike | LaterSavesDiffer | RestartAfterKillUnlike | LaterSavesRepeat
-            | LaterRunFails(_) | LaterRunRefuses(_) | TempFilesUnlike(_) | FailsBesideLeftovers { .. } | LockUntried { .. }
+            | LaterRunFails(_) | LaterRunRefuses(_) | TempFilesUnlike(_) | FailsBesideLeftovers { .. } | LeftoverUntried { .. }
             | LaterSavesChangeOutside(_) | LaterSavesUnrecorded(_) | NoFaultTarget(_) | FaultsInSetup
             | NotRepeatable(_) | FailsWithoutFault | RestartRejected | RestartFails | RestartHangs
             | SkippedLine | RestartUnlike | RefusedAfterFault(_) | UnseenStores | UnknownClasses => Some(GapClass::Blind),

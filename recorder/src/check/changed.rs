@@ -7,6 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use walkdir::WalkDir;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// The inode, the length and the modification time of each file, by its relative path.
 pub(super) struct Stamps(BTreeMap<String, (u64, u64, [i64; 2])>);
@@ -35,4 +36,11 @@ impl Stamps {
         let changed = paths.filter(|path| self.0.get(*path) != now.0.get(*path));
         changed.cloned().collect()
     }
+}
+
+/// `None` if the file is empty or missing. One that can't be read is known only by its length.
+pub(super) fn hash_of(path: &Path) -> Option<u64> {
+    let status = path.metadata().ok().filter(|status| status.len() > 0)?;
+    let bytes = status.is_file().then(|| std::fs::read(path).ok()).flatten();
+    Some(bytes.map_or(status.len(), |bytes| xxh3_64(&bytes)))
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use afterimage_disk::disk::SimFs;
 use afterimage_disk::explain::CheckRequest;
 
-use super::changed::Stamps;
+use super::changed::{Stamps, hash_of};
 use super::jobs::{JobRecorder, Jobs};
 use super::observe::Observation;
 use super::oracle::{Caveats, Halt, unless_halted};
@@ -64,8 +64,8 @@ pub(crate) struct Uses {
 pub(crate) struct Restarted {
     pub run: ProgramRun,
     pub changed: BTreeSet<String>,
-    /// The first of the `kept` files that it has left empty or missing.
-    pub lost: Option<String>,
+    /// Of each of the `kept` files. `None` if it is empty or missing.
+    pub hashes: Vec<Option<u64>>,
     pub refusal: Option<Refusal>,
 }
 
@@ -227,11 +227,10 @@ impl<'a> Executor<'a> {
         let before = Stamps::of(&dir);
         slot.runner.follow_kill(kill, LockAge::AfterReboot);
         let output = slot.runner.output_file().map_err(Trouble::Play)?;
-        let is_lost = |path: &&String| !dir.join(path).metadata().is_ok_and(|file| file.len() > 0);
         Ok(Restarted {
             run: (slot.runner).program(program, recording, &dir, &output, limit)?,
             changed: before.changed_in(&dir),
-            lost: kept.iter().find(is_lost).cloned(),
+            hashes: kept.iter().map(|path| hash_of(&dir.join(path))).collect(),
             refusal: slot.runner.sandbox().and_then(|sandbox| sandbox.refusal()),
         })
     }

@@ -2,7 +2,8 @@
 //!
 //! A check that only reads, and `--old-or-new`, accept a stale lock or a stale temporary file, although
 //! it may stop each later save. So the program runs on a kill that has such a *leftover*, and on a kill
-//! that differs in nothing else. Without an observer, only its exit and the files that it changes are compared.
+//! that differs in nothing else. Without an observer, its exit, the files that it changes, and the bytes of
+//! those that old-or-new tests are compared.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -38,11 +39,10 @@ impl Leftover {
         self.names.iter().any(|name| is_lock(name))
     }
 
-    /// The gap if the program can't be run. A lock is there to stop a run, so it must be tried.
-    fn untried(&self, why: String) -> Option<Omission> {
+    /// The gap if the program can't be run.
+    fn untried(&self, why: String) -> Omission {
         let names = named(self.names.iter());
-        self.has_lock()
-            .then_some(Omission::LockUntried { names, why })
+        Omission::LeftoverUntried { names, why }
     }
 }
 
@@ -76,7 +76,10 @@ pub(crate) fn restart_beside_leftovers(
         Ok(Some(program)) => program,
         Ok(None) => return Ok(restarts),
         Err(why) => {
-            restarts.omissions.extend(first.untried(why));
+            // A lock is there to stop a run, so it must be tried.
+            restarts
+                .omissions
+                .extend(first.has_lock().then(|| first.untried(why)));
             return Ok(restarts);
         }
     };
@@ -131,7 +134,7 @@ pub(crate) fn restart_beside_leftovers(
             Outcome::Stops(message) | Outcome::Fails(message) | Outcome::Skips(message) => {
                 Some(Omission::FailsBesideLeftovers { names, message })
             }
-            Outcome::CannotRun(why) => leftover.untried(why),
+            Outcome::CannotRun(why) => Some(leftover.untried(why)),
             Outcome::TooSlow => Some(Omission::LaterSavesStopped),
         };
         restarts.omissions.extend(gap);
@@ -251,7 +254,7 @@ enum Outcome {
     Stops(String),
     /// Only beside the leftover, it fails in another way.
     Fails(String),
-    /// Only beside the leftover, it ends as usual and leaves out a save.
+    /// Only beside the leftover, it ends as usual and leaves out a save or spoils it.
     Skips(String),
     /// It fails without the leftover too.
     CannotRun(String),
@@ -277,6 +280,8 @@ struct Restart {
     may_have_harmed: bool,
     /// The roles of the files that it has created or changed.
     saved: BTreeSet<String>,
+    /// One for each of the [`kept_files`].
+    hashes: Vec<Option<u64>>,
 }
 
 impl Restart {
@@ -302,12 +307,17 @@ impl Restarter<'_> {
         let short_limit = self.explore.check_limit.min(self.explore.time / 8);
         let mut expected = self.saved.clone();
         let first = self.run(&with, kill, short_limit)?;
-        if first.outcome(&expected) == Outcome::Works {
+        if first.outcome(&expected) == Outcome::Works && self.kept.is_empty() {
             return Ok(Outcome::Works);
         }
         let without = killed(leftover.without_at).map_err(Trouble::Play)?.disk;
         let control = self.run(&without, /* kill */ None, short_limit)?;
-        match control.failure {
+        if first.outcome(&expected) == Outcome::Works
+            && (control.failure.is_some() || first.hashes == control.hashes)
+        {
+            return Ok(Outcome::Works);
+        }
+        match &control.failure {
             Some(_) if control.has_timed_out => return Ok(Outcome::TooSlow),
             Some(how) => {
                 return Ok(Outcome::CannotRun(format!(
@@ -316,12 +326,27 @@ impl Restarter<'_> {
             }
             None => expected.retain(|role| control.saved.contains(role)),
         }
-        if first.outcome(&expected) == Outcome::Works {
+        if first.outcome(&expected) == Outcome::Works && first.hashes == control.hashes {
             return Ok(Outcome::Works);
         }
         // The first run may have met a busy machine, or may wait for a lock to expire.
         let second = self.run(&with, kill, self.explore.check_limit)?;
-        Ok(second.outcome(&expected))
+        if second.outcome(&expected) != Outcome::Works || second.hashes == control.hashes {
+            return Ok(second.outcome(&expected));
+        }
+        // A program may save the time or random bytes, so each kind of run has to repeat its own.
+        let again = self.run(&without, /* kill */ None, short_limit)?;
+        let differs = |file: &usize| {
+            let [first, second, control, again] =
+                [&first, &second, &control, &again].map(|run| run.hashes[*file]);
+            first == second && control == again && first != control
+        };
+        Ok((0..self.kept.len())
+            .find(differs)
+            .map_or(Outcome::Works, |file| {
+                let name = named([&self.kept[file]].into_iter());
+                Outcome::Skips(format!("it ends as usual, but saves other bytes in {name}"))
+            }))
     }
 
     fn run(&self, disk: &SimFs, kill: Option<&Kill>, limit: Duration) -> Result<Restart, Trouble> {
@@ -330,8 +355,13 @@ impl Restarter<'_> {
         let end = restarted.run.end.as_ref();
         let is_usual = end.is_some_and(|end| *end == End::Exit(0) || *end == self.recording.end);
         let refusal = restarted.refusal.map(|refusal| format!("it {refusal}"));
-        let loss = (restarted.lost)
-            .map(|path| format!("it leaves {} empty or missing", named([path].iter())));
+        let lost = self
+            .kept
+            .iter()
+            .zip(&restarted.hashes)
+            .find(|(_, hash)| hash.is_none());
+        let loss = lost
+            .map(|(path, _)| format!("it leaves {} empty or missing", named([path].into_iter())));
         let harm = refusal.or(loss);
         let saved = BTreeSet::from_iter(restarted.changed.iter().map(|path| role(path)));
         let is_changed =
@@ -341,6 +371,7 @@ impl Restarter<'_> {
             may_have_harmed: harm.is_some() || self.recording.before.iter().any(is_changed),
             failure: harm.or((!is_usual).then_some(restarted.run.ending)),
             saved,
+            hashes: restarted.hashes,
         })
     }
 }

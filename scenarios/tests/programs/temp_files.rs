@@ -168,7 +168,29 @@ fn a_stale_lock_passes_only_if_the_user_says_so() {
             .contains("can't be run again"),
         "{report}"
     );
-    test("--old-or-new", &once("scratch"), "rmdir $lock", 0);
+    test("--old-or-new", &once("scratch"), "rmdir $lock", 3);
+    test(
+        "--old-or-new --no-later-saves",
+        &once("scratch"),
+        "rmdir $lock",
+        0,
+    );
+}
+
+#[test]
+fn an_editor_must_not_save_what_its_stale_draft_holds() {
+    require!(recorder());
+    let editor = |write: &str| format!("{write} draft; sync draft; mv draft log; sync .; exit");
+    let report = test("--old-or-new", &editor("echo new >>"), "", 3);
+    assert!(
+        report["coverage"]["blind"]
+            .to_string()
+            .contains("other bytes in log"),
+        "{report}"
+    );
+    for write in ["echo new >", "date +%N >"] {
+        test("--old-or-new", &editor(write), "", 0);
+    }
 }
 
 #[test]
