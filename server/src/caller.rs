@@ -10,6 +10,7 @@ use crate::buffers::{Buffers, Held};
 use crate::call::{Answer, Call};
 use crate::deadline::Deadline;
 use crate::machine::{Machine, Outcome};
+use crate::rt::Instant;
 
 /// What is known of a caller at the other end of a connection.
 #[derive(Clone, Copy)]
@@ -50,11 +51,11 @@ impl Caller {
     }
 
     /// For how much longer it waits at most. Zero if it has left.
-    pub fn time_left(&self) -> Duration {
+    pub fn time_left(&self, now: Instant) -> Duration {
         if self.sender.is_closed() {
             return Duration::ZERO;
         }
-        self.deadline.map_or(Duration::MAX, Deadline::time_left)
+        (self.deadline).map_or(Duration::MAX, |deadline| deadline.time_left(now))
     }
 
     /// The answer takes its share of the memory at once, because many may be made before any is sent.

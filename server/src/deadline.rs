@@ -14,13 +14,13 @@ pub struct Deadline {
 }
 
 impl Deadline {
-    pub fn time_left(self) -> Duration {
-        self.timeout.saturating_sub(self.began.elapsed())
+    pub fn time_left(self, now: rt::Instant) -> Duration {
+        self.timeout.saturating_sub(now - self.began)
     }
 
     /// The fields of a call that is sent now.
     pub fn to_fields(deadline: Option<Self>) -> Fields {
-        let time_left = deadline.map(Deadline::time_left);
+        let time_left = deadline.map(|deadline| deadline.time_left(rt::now()));
         let time_left_ms = time_left.and_then(|time| u32::try_from(time.as_millis()).ok());
         Fields::default().with(Field::TimeLeft, &time_left_ms)
     }

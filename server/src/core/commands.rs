@@ -8,9 +8,10 @@ use afterimage_engine::node::{Request, RequestKind};
 use afterimage_engine::rule::Rule;
 
 use super::queue::{Ending, OVERLOADED, Queue, Ticket};
+use crate::Config;
 use crate::call::{Answer, Session};
 use crate::caller::Caller;
-use crate::{Config, rt};
+use crate::rt::Instant;
 
 /// The node lets 4,096 requests wait. The rest of those places are for reads and for the server.
 const PROPOSED_MAX: usize = 4000;
@@ -36,7 +37,7 @@ impl Commands {
         }
     }
 
-    pub fn add(&mut self, session: Session, body: Vec<u8>, caller: Caller) {
+    pub fn add(&mut self, session: Session, body: Vec<u8>, caller: Caller, now: Instant) {
         match self.callers.entry(session) {
             // A retry of a command that still waits here takes its place. Proposing it again could be
             // refused, and that answer would be false for the first attempt.
@@ -45,8 +46,8 @@ impl Commands {
                 let _ = earlier.send(Answer::Unknown("a retry has replaced it".to_owned()));
             }
             Entry::Vacant(place) => {
-                let (bytes, time_left) = (body.len(), caller.time_left());
-                match self.held.push((session, body), bytes, time_left, rt::now()) {
+                let (bytes, time_left) = (body.len(), caller.time_left(now));
+                match self.held.push((session, body), bytes, time_left, now) {
                     Ok(()) => {
                         place.insert(Waiter {
                             caller,
@@ -66,20 +67,25 @@ impl Commands {
     }
 
     /// How long the commands wait here. An overloaded queue may be short only because of its refusals.
-    pub fn waited_ticks(&self) -> u32 {
+    pub fn waited_ticks(&self, now: Instant) -> u32 {
         if self.held.is_overloaded() {
             return u32::MAX;
         }
-        self.held.waited_ticks(rt::now())
+        self.held.waited_ticks(now)
     }
 
     /// Adds the commands that the node is to get now, and returns their number. A leader has `room`
     /// for so many, and any other node refuses them all.
-    pub fn release(&mut self, room: Option<usize>, batch: &mut Vec<Request>) -> usize {
+    pub fn release(
+        &mut self,
+        room: Option<usize>,
+        batch: &mut Vec<Request>,
+        now: Instant,
+    ) -> usize {
         if self.held.is_empty() {
             return 0;
         }
-        let (before, now) = (self.held.under_way(), rt::now());
+        let before = self.held.under_way();
         let window = match room {
             Some(room) if Rule::ProposalsFollowTheMachine.is_kept() => {
                 (self.held.window().min(PROPOSED_MAX)).min(before.saturating_add(room))
@@ -87,8 +93,10 @@ impl Commands {
             _ => usize::MAX,
         };
         while self.held.under_way() < window
-            && let Some(((session, body), ticket)) =
-                (self.held).pop(|(session, _)| self.callers[session].caller.time_left(), now)
+            && let Some(((session, body), ticket)) = (self.held).pop(
+                |(session, _), now| self.callers[session].caller.time_left(now),
+                now,
+            )
         {
             if ticket.is_none() {
                 self.refuse(session);
@@ -107,23 +115,24 @@ impl Commands {
     }
 
     /// The caller of a command that the node has answered, unless it was dismissed.
-    pub fn finish(&mut self, session: Session, answer: &Answer) -> Option<Caller> {
+    pub fn finish(&mut self, session: Session, answer: &Answer, now: Instant) -> Option<Caller> {
         let Entry::Occupied(waiter) = self.callers.entry(session) else {
             return None;
         };
         let ticket = waiter.get().ticket?;
         let caller = waiter.remove().caller;
         let ending = match answer {
-            Answer::Done(_) => Ending::with(caller.time_left()),
+            Answer::Done(_) => Ending::with(caller.time_left(now)),
             _ => Ending::Failed,
         };
-        self.held.finish(ticket, ending, rt::now());
+        self.held.finish(ticket, ending, now);
         Some(caller)
     }
 
-    pub fn tick(&mut self) {
-        let time_left = |(session, _): &(Session, _)| self.callers[session].caller.time_left();
-        for (session, _) in self.held.tick(time_left, rt::now()) {
+    pub fn tick(&mut self, now: Instant) {
+        let time_left =
+            |(session, _): &(Session, _), now| self.callers[session].caller.time_left(now);
+        for (session, _) in self.held.tick(time_left, now) {
             self.refuse(session);
         }
     }

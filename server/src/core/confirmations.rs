@@ -31,8 +31,9 @@ impl Confirmations {
 
     pub fn add(&mut self, caller: Caller) {
         let bytes = caller.query.as_ref().map_or(0, Vec::len);
-        let time_left = caller.time_left();
-        if let Err(caller) = self.unasked.push(caller, bytes, time_left, rt::now()) {
+        let now = rt::now();
+        let time_left = caller.time_left(now);
+        if let Err(caller) = self.unasked.push(caller, bytes, time_left, now) {
             caller.turn_away(OVERLOADED);
         }
     }

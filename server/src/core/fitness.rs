@@ -13,7 +13,7 @@ use super::Core;
 use crate::activity::Doing;
 use crate::call::Answer;
 use crate::config::STUCK_TICKS;
-use crate::{Index, NodeId, lock};
+use crate::{Index, NodeId, lock, rt};
 
 impl Core {
     /// Call it at each tick.
@@ -28,7 +28,10 @@ impl Core {
             self.shared.activities.machine.lasting(0),
             Some(Doing::Apply(_) | Doing::Loading | Doing::Call("commit"))
         ) || !Rule::LagsCountOnlyApplies.is_kept();
-        let (applied, held_ticks) = (self.node.applied_index(), self.commands.waited_ticks());
+        let (applied, held_ticks) = (
+            self.node.applied_index(),
+            self.commands.waited_ticks(rt::now()),
+        );
         self.pace.tick(committed, applied, is_applying, held_ticks);
         self.shared
             .is_apply_slow

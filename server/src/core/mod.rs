@@ -46,7 +46,7 @@ use crate::config::ELECTION_TICKS;
 use crate::machine::{Command, Machine};
 use crate::net::{Links, Shared};
 use crate::workers::Work;
-use crate::{Index, Membership, NodeId, lock};
+use crate::{Index, Membership, NodeId, lock, rt};
 
 /// A server without a cluster first warns after so many ticks, and then once per period.
 const WAITING_TICKS: u64 = 3 * ELECTION_TICKS as u64;
@@ -143,8 +143,9 @@ impl Core {
                 .retain(self.node.membership(), self.node.leader());
         }
         hold_log(&mut self.node, self.shared.comparisons.holds_log());
-        self.commands.tick();
-        self.session_commands.tick();
+        let now = rt::now();
+        self.commands.tick(now);
+        self.session_commands.tick(now);
         self.confirmations.tick();
         lock(&self.queries).tick();
         self.review_pace();
@@ -247,7 +248,7 @@ impl Core {
         match call {
             Call::Command { session, body } => {
                 self.commands
-                    .add(session, Command::User(&body).encode(), caller);
+                    .add(session, Command::User(&body).encode(), caller, rt::now());
             }
             Call::Register(client) => {
                 let name = Session {
@@ -319,9 +320,10 @@ impl Core {
                 .observe(last_index, self.node.commit_index());
             self.horizon.room_after(last_index)
         });
+        let now = rt::now();
         // The commands of sessions cost the followers no time.
-        (self.session_commands).release(room.and(Some(usize::MAX)), &mut self.batch);
-        let proposed = self.commands.release(room, &mut self.batch);
+        (self.session_commands).release(room.and(Some(usize::MAX)), &mut self.batch, now);
+        let proposed = self.commands.release(room, &mut self.batch, now);
         self.horizon.count_proposed(proposed);
         self.batch.extend(self.confirmations.release());
         if self.batch.is_empty() {
@@ -413,6 +415,7 @@ impl Core {
 
     fn reply(&mut self, session: Session, reply: Reply) {
         let answer = self.answer_for(reply);
+        let now = rt::now();
         if session.client == READ_CLIENT {
             let callers = self.confirmations.finish(session.sequence);
             let mut queries = lock(&self.queries);
@@ -423,8 +426,8 @@ impl Core {
                     let _ = caller.send(answer.clone());
                 }
             }
-        } else if let Some(caller) = (self.commands.finish(session, &answer))
-            .or_else(|| self.session_commands.finish(session, &answer))
+        } else if let Some(caller) = (self.commands.finish(session, &answer, now))
+            .or_else(|| self.session_commands.finish(session, &answer, now))
         {
             if let Answer::Done(body) = &answer {
                 self.shared

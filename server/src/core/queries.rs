@@ -45,8 +45,9 @@ impl Queries {
     /// The state machine's present state is new enough for the caller's query, and so is any later.
     pub fn add(&mut self, turn: Turn, caller: Caller) {
         let bytes = caller.query.as_ref().map_or(0, Vec::len);
-        let time_left = caller.time_left();
-        if let Err(caller) = self.queue(turn).push(caller, bytes, time_left, rt::now()) {
+        let now = rt::now();
+        let time_left = caller.time_left(now);
+        if let Err(caller) = self.queue(turn).push(caller, bytes, time_left, now) {
             caller.turn_away(OVERLOADED);
         }
     }
@@ -65,8 +66,9 @@ impl Queries {
 
     pub fn finish(&mut self, turn: Turn, caller: Caller, answer: Held) {
         let ticket = self.running.take().expect("`next` has begun the query");
-        let ending = Ending::with(caller.time_left());
-        self.queue(turn).finish(ticket, ending, rt::now());
+        let now = rt::now();
+        let ending = Ending::with(caller.time_left(now));
+        self.queue(turn).finish(ticket, ending, now);
         self.answered.push((caller, answer));
     }
 

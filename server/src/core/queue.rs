@@ -151,11 +151,11 @@ impl<T> Queue<T> {
     /// The first call. It is now under way if it has a ticket, and else refused.
     pub fn pop(
         &mut self,
-        time_left: impl Fn(&T) -> Duration,
+        time_left: impl Fn(&T, Instant) -> Duration,
         now: Instant,
     ) -> Option<(T, Option<Ticket>)> {
         let Waiting { call, arrived, .. } = self.take_first()?;
-        let is_admitted = self.admit(now - arrived, time_left(&call), self.under_way, now);
+        let is_admitted = self.admit(now - arrived, time_left(&call, now), self.under_way, now);
         let ticket = is_admitted.then_some(Ticket {
             arrived,
             popped: now,
@@ -180,7 +180,7 @@ impl<T> Queue<T> {
     }
 
     /// Returns the calls that are refused now, while their callers can still learn that they had no effect.
-    pub fn tick(&mut self, time_left: impl Fn(&T) -> Duration, now: Instant) -> Vec<T> {
+    pub fn tick(&mut self, time_left: impl Fn(&T, Instant) -> Duration, now: Instant) -> Vec<T> {
         self.meter.tick();
         self.overload.take_if(|overload| {
             overload.ticks_left -= 1;
@@ -189,7 +189,7 @@ impl<T> Queue<T> {
         let (mut refused, mut ahead) = (Vec::new(), self.under_way);
         for _ in 0..self.waiting.len() {
             let next = self.take_first().expect("counted");
-            if self.admit(now - next.arrived, time_left(&next.call), ahead, now) {
+            if self.admit(now - next.arrived, time_left(&next.call, now), ahead, now) {
                 self.put_back(next);
                 ahead += 1;
             } else {
@@ -304,22 +304,21 @@ mod tests {
             (0..calls).map(push).filter(Result::is_ok).count()
         }
 
-        fn time_left(&self) -> impl Fn(&(Instant, Duration)) -> Duration + use<> {
-            let now = self.now;
-            move |(began, timeout)| timeout.saturating_sub(now - *began)
+        fn time_left((began, timeout): &(Instant, Duration), now: Instant) -> Duration {
+            timeout.saturating_sub(now - *began)
         }
 
         /// Returns how many calls are refused.
         fn tick(&mut self) -> usize {
             self.now += self.queue.tick;
-            self.queue.tick(self.time_left(), self.now).len()
+            self.queue.tick(Bench::time_left, self.now).len()
         }
 
         /// Returns how many calls are refused meanwhile.
         fn serve(&mut self, calls: usize, ending: Ending) -> usize {
             let mut refused = 0;
             for _ in 0..calls {
-                let (_, ticket) = self.queue.pop(self.time_left(), self.now).unwrap();
+                let (_, ticket) = self.queue.pop(Bench::time_left, self.now).unwrap();
                 refused += self.tick();
                 self.queue.finish(ticket.unwrap(), ending, self.now);
             }

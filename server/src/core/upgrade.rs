@@ -10,6 +10,7 @@ use super::{Caller, Core};
 use crate::call::{ADDRESS_CLIENT, Answer, Session};
 use crate::cluster::draw_id;
 use crate::machine::Command;
+use crate::rt;
 
 /// What this server has done in the last term in which it led.
 #[derive(Default)]
@@ -79,7 +80,7 @@ impl Core {
                 Command::InSession(..) => &mut self.commands,
                 _ => &mut self.session_commands,
             };
-            commands.add(name, command.encode(), caller);
+            commands.add(name, command.encode(), caller, rt::now());
         } else if !self.node.is_leader() {
             drop(caller.send(self.shared.redirect(self.node.leader())));
         } else {
