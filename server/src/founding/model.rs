@@ -1,8 +1,12 @@
-//! Checks the rules of a founding in every schedule of three servers, two callers and three wipes.
+//! Checks the rules of a founding in every schedule of three servers, two callers, one copy of a
+//! directory, and three losses of a directory.
 //!
 //! A caller asks the servers in the order of their IDs. A founding that has been sent may arrive at any
 //! server at any later time and any number of times, as a call or in a handshake. So an interrupted or
 //! repeated call adds no schedule: with its receipt, it can only send the same founding again.
+//!
+//! The copy is taken at any time. After a loss, the server starts on an empty directory, or the operator
+//! restores the copy and marks it, any number of times. Marking refuses a copy without entries.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -11,22 +15,39 @@ use crate::NodeId;
 
 const SERVERS: usize = 3;
 const CALLERS: usize = 2;
-const WIPES_MAX: u8 = 3;
+const LOSSES_MAX: u8 = 3;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Rule {
     TicketsAreChecked,
     ServersAreAskedTwice,
     ReceiptsAreHeeded,
+    CopiesAreMarked,
+    OnlyCopiesWithEntriesAreMarked,
 }
 
 /// A cluster is named by the first caller that has sent its founding.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Directory {
-    #[default]
-    Blank,
+    Blank { ticket: u8 },
     Founder(usize),
     InDoubt(usize),
+}
+
+impl Default for Directory {
+    fn default() -> Self {
+        Directory::Blank { ticket: 0 }
+    }
+}
+
+impl Directory {
+    /// A mark only adds doubt. A blank directory is in doubt anyway, and keeps its ticket.
+    fn marked(self) -> Self {
+        match self {
+            Directory::Founder(cluster) => Directory::InDoubt(cluster),
+            Directory::Blank { .. } | Directory::InDoubt(_) => self,
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,8 +60,10 @@ struct Caller {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct State {
     directories: [Directory; SERVERS],
-    /// The number of a server's wipes serves as its ticket.
-    tickets: [u8; SERVERS],
+    /// The number of a server's losses serves as the ticket of its next empty directory.
+    losses: [u8; SERVERS],
+    /// A server, and what it would start on if the operator restored the copy.
+    copy: Option<(usize, Directory)>,
     callers: [Caller; CALLERS],
     /// By cluster and server.
     has_had_founder: [[bool; SERVERS]; CALLERS],
@@ -48,6 +71,12 @@ struct State {
     begun: Option<usize>,
     /// At some moment since, no directory was of that cluster.
     was_erased: bool,
+}
+
+impl State {
+    fn may_lose(&self) -> bool {
+        self.losses.iter().sum::<u8>() < LOSSES_MAX
+    }
 }
 
 struct Model {
@@ -73,7 +102,10 @@ impl Model {
     fn is_doomed(&self, state: &State, caller: &Caller) -> bool {
         (caller.answers..self.questions()).any(|question| {
             let server = question % SERVERS;
-            server < caller.answers && caller.tickets[server] != state.tickets[server]
+            let ticket = caller.tickets[server];
+            let awaited = Directory::Blank { ticket };
+            let may_return = state.copy == Some((server, awaited));
+            server < caller.answers && state.directories[server] != awaited && !may_return
         })
     }
 
@@ -83,12 +115,14 @@ impl Model {
         let caller = &mut state.callers[at];
         if caller.answers < self.questions() {
             let server = caller.answers % SERVERS;
+            let Directory::Blank { ticket } = state.directories[server] else {
+                return None;
+            };
             if caller.answers < SERVERS {
-                caller.tickets[server] = state.tickets[server];
+                caller.tickets[server] = ticket;
             }
             caller.answers += 1;
-            let is_same = caller.tickets[server] == state.tickets[server];
-            return (is_same && state.directories[server] == Directory::Blank).then_some(state);
+            return (caller.tickets[server] == ticket).then_some(state);
         }
         // The callers are alike, so the first to send may as well be caller 0.
         if caller.has_sent || (at == 1 && !other.has_sent) {
@@ -128,26 +162,68 @@ impl Model {
         Ok(state)
     }
 
+    /// What the operator makes of a copy. `None` if marking refuses it, which leaves an empty directory.
+    fn restored(&self, copy: Directory, has_entries: bool) -> Option<Directory> {
+        if !has_entries && self.keeps(Rule::OnlyCopiesWithEntriesAreMarked) {
+            return None;
+        }
+        Some(if self.keeps(Rule::CopiesAreMarked) {
+            copy.marked()
+        } else {
+            copy
+        })
+    }
+
+    /// The server loses its directory, and starts on another.
+    fn replace(
+        &self,
+        mut state: State,
+        server: usize,
+        directory: Directory,
+    ) -> Result<State, &'static str> {
+        state.losses[server] += 1;
+        if !state.may_lose() {
+            state.copy = None;
+        }
+        if let Directory::Founder(cluster) = directory {
+            return self.found(state, server, cluster);
+        }
+        state.directories[server] = directory;
+        state.was_erased |= state.begun.is_some_and(|cluster| {
+            let held = [Directory::Founder(cluster), Directory::InDoubt(cluster)];
+            !state.directories.iter().any(|found| held.contains(found))
+        });
+        Ok(state)
+    }
+
     fn successors(&self, state: State) -> Result<Vec<State>, &'static str> {
         let mut next = Vec::from_iter((0..CALLERS).filter_map(|at| self.step_caller(state, at)));
-        for server in 0..SERVERS {
-            if state.tickets.iter().sum::<u8>() < WIPES_MAX {
-                let mut wiped = state;
-                wiped.tickets[server] += 1;
-                wiped.directories[server] = Directory::Blank;
-                wiped.was_erased |= wiped.begun.is_some_and(|cluster| {
-                    let held = [Directory::Founder(cluster), Directory::InDoubt(cluster)];
-                    !wiped.directories.iter().any(|found| held.contains(found))
-                });
-                if !(wiped.callers.iter()).any(|caller| self.is_doomed(&wiped, caller)) {
-                    next.push(wiped);
+        for (server, directory) in state.directories.into_iter().enumerate() {
+            if state.may_lose() {
+                let ticket = state.losses[server] + 1;
+                next.push(self.replace(state, server, Directory::Blank { ticket })?);
+                if let Some((_, restored)) = state.copy.filter(|(of, _)| *of == server) {
+                    next.push(self.replace(state, server, restored)?);
                 }
             }
+            if state.may_lose() && state.copy.is_none() {
+                // By rule 3, a server takes no entry while it has a ticket.
+                let may_have_entries = !matches!(directory, Directory::Blank { .. });
+                for has_entries in [false, may_have_entries] {
+                    let copy = self
+                        .restored(directory, has_entries)
+                        .map(|restored| (server, restored));
+                    next.extend(copy.map(|_| State { copy, ..state }));
+                }
+            }
+            let Directory::Blank { ticket } = directory else {
+                continue;
+            };
             for (cluster, caller) in state.callers.iter().enumerate() {
-                if !caller.has_sent || state.directories[server] != Directory::Blank {
+                if !caller.has_sent {
                     continue;
                 }
-                let ticket = Some(u64::from(state.tickets[server]));
+                let ticket = Some(u64::from(ticket));
                 if founding(caller.tickets).admit(NodeId(server as u64), ticket)
                     || !self.keeps(Rule::TicketsAreChecked)
                 {
@@ -160,6 +236,7 @@ impl Model {
                 }
             }
         }
+        next.retain(|state| !(state.callers.iter()).any(|caller| self.is_doomed(state, caller)));
         Ok(next)
     }
 
@@ -200,6 +277,12 @@ fn each_rule_is_needed() {
         (Rule::TicketsAreChecked, true, "two directories"),
         (Rule::ServersAreAskedTwice, false, "beside a survivor"),
         (Rule::ReceiptsAreHeeded, true, "in spite of the receipt"),
+        (Rule::CopiesAreMarked, true, "two directories"),
+        (
+            Rule::OnlyCopiesWithEntriesAreMarked,
+            true,
+            "two directories",
+        ),
     ] {
         let found = check(shares_receipt, Some(rule)).unwrap_err();
         assert!(found.contains(symptom), "{found}");
