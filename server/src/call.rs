@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::validate_address;
 use crate::founding::{FOUNDERS_MAX, Tickets};
-use crate::wire::{self, Fields, WireError};
+use crate::wire::{self, Field, Fields, WireError};
 use crate::{Error, NodeId, REQUEST_BYTES_MAX, Status, rt};
 
 /// The engine's client ID for all reads, which have no session.
@@ -62,9 +62,29 @@ pub enum Call {
     Withdraw(u64),
     /// Only a server whose status has had a ticket gets this call, so it needs no new version.
     Found(Tickets),
+    /// Asks whether a command of so many bytes would be admitted, before its caller sends it. It travels
+    /// as `Status` with a field, so an older server answers with its status, which counts as a yes.
+    #[serde(skip)]
+    Offer(u32),
 }
 
 impl Call {
+    /// The value of its frame, and `fields` with what that value leaves out.
+    pub fn to_frame(&self, fields: Fields) -> (&Call, Fields) {
+        match self {
+            Call::Offer(bytes) => (&Call::Status, fields.with(Field::Offer, &Some(*bytes))),
+            call => (call, fields),
+        }
+    }
+
+    /// The inverse of [`Call::to_frame`].
+    pub fn complete(self, fields: &Fields) -> Result<Self, WireError> {
+        Ok(match self {
+            Call::Status => (fields.get::<Option<u32>>(Field::Offer)?).map_or(self, Call::Offer),
+            call => call,
+        })
+    }
+
     pub fn validate(&self) -> Result<(), String> {
         validate_body(self.body())?;
         match self {
@@ -143,7 +163,7 @@ impl Call {
 
     /// Whether it is served even if all slots for clients are taken.
     pub fn is_of_operator(&self) -> bool {
-        !self.is_command() && !self.is_read()
+        !self.is_command() && !self.is_read() && !matches!(self, Call::Offer(_))
     }
 
     /// The error for a call that was sent and not answered.

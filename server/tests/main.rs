@@ -12,6 +12,7 @@ mod golden;
 mod insight;
 mod logs;
 mod machines;
+mod offers;
 mod poison;
 mod processes;
 mod refusing;

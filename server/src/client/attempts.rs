@@ -16,9 +16,11 @@ use crate::{ClientConfig, Error, NodeId, lock, rt};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(2);
 pub(super) const BACKOFF_MAX: Duration = Duration::from_millis(50);
-/// A busy server must receive a whole call to refuse it. So the backoff counts once more for each of
-/// these in the call.
+/// A busy server has room for fewer large calls, and may have to receive one to refuse it. So the
+/// backoff counts once more for each of these in the call.
 const BACKOFF_BYTES: usize = 8 << 10;
+/// A smaller command costs a busy server little more than its offer would.
+const OFFER_BYTES_MIN: usize = 64 << 10;
 /// A call keeps at most one in so many parts of its timeout for a busy server's last answer.
 const RESERVE_PARTS: u32 = 8;
 /// If a handshake takes this long, another server is connected to as well. It doubles each time.
@@ -98,7 +100,7 @@ impl Client {
                 }
                 Ok(Answer::Busy(why)) => {
                     attempts.busy_time = attempts.busy_time.max(asked_at.elapsed());
-                    if was_sent {
+                    if was_sent || (call.is_none() && self.makes_offer()) {
                         pause = (weight * backoff).min(self.config.attempt_timeout.max(backoff));
                     }
                     why
@@ -312,6 +314,14 @@ impl Client {
         answer.unwrap_or(Err(NO_ANSWER))
     }
 
+    /// Whether to ask before the unsettled command is sent. A retry of one that may have had effect
+    /// needs no room.
+    fn makes_offer(&self) -> bool {
+        let is_large_and_unsent =
+            |command: &Unsettled| command.sent.is_none() && command.body.len() >= OFFER_BYTES_MIN;
+        self.expects_overload && self.unsettled.as_ref().is_some_and(is_large_and_unsent)
+    }
+
     /// Sets `was_sent` once the server may have received the call.
     async fn attempt(
         &mut self,
@@ -322,6 +332,9 @@ impl Client {
         was_sent: &mut bool,
         working: Option<&Working>,
     ) -> Result<Answer, WireError> {
+        let is_command = call.is_none();
+        let offer = self.makes_offer().then_some(deadline);
+        self.expects_overload |= is_command;
         let call = match (call, &mut self.unsettled) {
             (Some(call), _) => Ok(call),
             (
@@ -331,7 +344,7 @@ impl Client {
                 }),
             ) => Ok(&*call),
             (None, Some(Unsettled { body, sent, .. })) => {
-                let named = self.sessions.name(&mut line, body, working).await?;
+                let named = self.sessions.name(&mut line, body, offer, working).await?;
                 named.map(|call| &*sent.insert(call))
             }
             (None, None) => unreachable!("`retry` has checked"),
@@ -346,6 +359,9 @@ impl Client {
                 let answer = line
                     .exchange_reporting(call, Some(deadline), working)
                     .await?;
+                if is_command && matches!(answer, Answer::Done(_)) {
+                    self.expects_overload = false;
+                }
                 // The last member of a lost cluster still answers a stale read.
                 let needs_quorum = !matches!(call, Call::ReadAfter(..));
                 if needs_quorum

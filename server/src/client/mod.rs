@@ -50,6 +50,8 @@ pub struct Client {
     sessions: Sessions,
     /// The last command, while its outcome is unknown.
     unsettled: Option<Unsettled>,
+    /// The last attempt at a command has failed, so the next may be refused too.
+    expects_overload: bool,
 }
 
 struct Unsettled {
@@ -80,6 +82,7 @@ impl Client {
             connection: Mutex::default(),
             sessions: Sessions::new(),
             unsettled: None,
+            expects_overload: false,
             lines,
             reader: None,
             pin,

@@ -60,6 +60,15 @@ impl Commands {
         }
     }
 
+    /// Tells the caller whether to send a command of this size.
+    pub fn offer(&mut self, bytes: usize, caller: Caller, now: Instant) {
+        if self.held.offer(bytes, caller.time_left(now), now) {
+            drop(caller.send(Answer::Done(Vec::new())));
+        } else {
+            caller.turn_away(OVERLOADED);
+        }
+    }
+
     fn refuse(&mut self, session: Session) {
         let waiter = self.callers.remove(&session);
         let waiter = waiter.expect("each held command has a caller");

@@ -261,6 +261,10 @@ impl Core {
             Call::CommandInSession { session, body } => {
                 self.call_in_session(session, Command::InSession(session, &body), caller);
             }
+            Call::Offer(bytes) if self.node.is_leader() => {
+                self.commands.offer(bytes as usize, caller, rt::now());
+            }
+            Call::Offer(_) => drop(caller.send(self.shared.redirect(self.node.leader()))),
             Call::Read(query) | Call::ReadHere(query) => {
                 caller.query = Some(query);
                 self.confirmations.add(caller);

@@ -8,6 +8,9 @@
 //!
 //! The patience ends at the caller's deadline. A caller may also leave without warning, so the patience
 //! is no longer than the time from arrival to answer of the calls that were served in vain.
+//!
+//! Receiving a large call costs nearly as much as serving it. So a caller may first make an *offer*, which
+//! has only the call's size. The same rule decides it, and counts the accepted offers as calls ahead.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -29,6 +32,8 @@ const CALM_TICKS: u32 = ELECTION_TICKS;
 /// A new call counts up to one more for so many calls ahead. With a fixed limit, a caller that was
 /// just served would always win back its own place.
 const JITTER_CALLS: usize = 4;
+/// An accepted offer counts until its call arrives, and at most for this long.
+const OFFER_TICKS: u32 = ELECTION_TICKS;
 
 pub const OVERLOADED: &str = "it is overloaded, and would not answer in time";
 
@@ -37,6 +42,8 @@ pub struct Queue<T> {
     bytes: usize,
     /// The calls that have left the queue, and are not answered yet.
     under_way: usize,
+    /// Those that are accepted, and whose calls have not arrived yet.
+    offers: Vec<Offer>,
     tick: Duration,
     wait_max: Duration,
     meter: Meter,
@@ -48,6 +55,11 @@ struct Waiting<T> {
     call: T,
     bytes: usize,
     arrived: Instant,
+}
+
+struct Offer {
+    bytes: usize,
+    ticks_left: u32,
 }
 
 struct Overload {
@@ -92,6 +104,7 @@ impl<T> Queue<T> {
             waiting: VecDeque::new(),
             bytes: 0,
             under_way: 0,
+            offers: Vec::new(),
             tick: config.tick(),
             wait_max: config.tick() * wait_ticks_max,
             meter: Meter::new(config),
@@ -123,6 +136,22 @@ impl<T> Queue<T> {
         self.waiting.front().map_or(0, waited)
     }
 
+    /// Returns whether the caller should send its call. [`Queue::push`] may still refuse that.
+    pub fn offer(&mut self, bytes: usize, time_left: Duration, now: Instant) -> bool {
+        let offered_bytes: usize = self.offers.iter().map(|offer| offer.bytes).sum();
+        let queued = self.waiting.len() + self.offers.len();
+        let is_accepted = queued < CALLS_MAX
+            && self.bytes + offered_bytes + bytes <= BYTES_MAX
+            && self.admit(Duration::ZERO, time_left, queued + self.under_way, now);
+        if is_accepted {
+            self.offers.push(Offer {
+                bytes,
+                ticks_left: OFFER_TICKS,
+            });
+        }
+        is_accepted
+    }
+
     /// Returns the call if it is refused. `time_left` is zero if its caller has left.
     pub fn push(
         &mut self,
@@ -131,6 +160,7 @@ impl<T> Queue<T> {
         time_left: Duration,
         now: Instant,
     ) -> Result<(), T> {
+        self.redeem_offer(bytes);
         let mut ahead = self.waiting.len() + self.under_way;
         if self.is_overloaded() {
             ahead += rt::random() as usize % (ahead / JITTER_CALLS + 1);
@@ -182,6 +212,10 @@ impl<T> Queue<T> {
     /// Returns the calls that are refused now, while their callers can still learn that they had no effect.
     pub fn tick(&mut self, time_left: impl Fn(&T, Instant) -> Duration, now: Instant) -> Vec<T> {
         self.meter.tick();
+        self.offers.retain_mut(|offer| {
+            offer.ticks_left -= 1;
+            offer.ticks_left > 0
+        });
         self.overload.take_if(|overload| {
             overload.ticks_left -= 1;
             overload.ticks_left == 0
@@ -211,6 +245,7 @@ impl<T> Queue<T> {
     /// Forgets all calls and all measurements. The tickets become void.
     pub fn reset(&mut self) {
         self.waiting.clear();
+        self.offers.clear();
         (self.bytes, self.under_way) = (0, 0);
         self.overload = None;
         self.meter.reset();
@@ -234,7 +269,7 @@ impl<T> Queue<T> {
             allowed = allowed.min(time_left);
         }
         // The time of earlier calls is only a guess, and no reason to stay idle.
-        let is_only_call = self.waiting.is_empty() && self.under_way == 0;
+        let is_only_call = self.waiting.is_empty() && ahead == 0;
         let is_admitted = waited <= self.wait_max
             && (is_only_call || self.meter.time_needed(ahead, now) <= allowed);
         if !is_admitted {
@@ -255,6 +290,14 @@ impl<T> Queue<T> {
         overload.ticks_left = CALM_TICKS;
         if Rule::OverloadedQueuesAreShort.is_kept() {
             overload.patience = overload.patience.min(too_long);
+        }
+    }
+
+    /// Offers have no names. A call takes the place of the largest one that it could have made.
+    fn redeem_offer(&mut self, bytes: usize) {
+        let fitting = (0..self.offers.len()).filter(|at| self.offers[*at].bytes <= bytes);
+        if let Some(at) = fitting.rev().max_by_key(|at| self.offers[*at].bytes) {
+            self.offers.remove(at);
         }
     }
 
@@ -299,9 +342,15 @@ mod tests {
         }
 
         /// Returns how many calls are taken.
-        fn offer(&mut self, calls: usize, bytes: usize, timeout: Duration) -> usize {
+        fn push(&mut self, calls: usize, bytes: usize, timeout: Duration) -> usize {
             let push = |_| (self.queue).push((self.now, timeout), bytes, timeout, self.now);
             (0..calls).map(push).filter(Result::is_ok).count()
+        }
+
+        /// Returns how many offers are accepted.
+        fn offer(&mut self, offers: usize, bytes: usize, timeout: Duration) -> usize {
+            let is_accepted = |_: &usize| self.queue.offer(bytes, timeout, self.now);
+            (0..offers).filter(is_accepted).count()
         }
 
         fn time_left((began, timeout): &(Instant, Duration), now: Instant) -> Duration {
@@ -329,21 +378,21 @@ mod tests {
     #[test]
     fn a_burst_is_bounded_only_by_its_count_and_its_bytes() {
         let (mut small, mut large) = (Bench::new(), Bench::new());
-        assert_eq!(small.offer(1, 0, PATIENT), 1);
+        assert_eq!(small.push(1, 0, PATIENT), 1);
         small.serve(1, Ending::Answered);
-        assert_eq!(small.offer(5000, 0, Duration::from_millis(1)), 4096);
-        assert_eq!(large.offer(100, 1 << 20, PATIENT), 64);
+        assert_eq!(small.push(5000, 0, Duration::from_millis(1)), 4096);
+        assert_eq!(large.push(100, 1 << 20, PATIENT), 64);
         large.serve(1, Ending::Answered);
-        assert_eq!(large.offer(100, 1 << 20, PATIENT), 1);
+        assert_eq!(large.push(100, 1 << 20, PATIENT), 1);
     }
 
     #[test]
     fn a_crowd_that_is_served_in_time_is_served_in_order() {
         let mut bench = Bench::new();
-        assert_eq!(bench.offer(90, 0, PATIENT), 90);
+        assert_eq!(bench.push(90, 0, PATIENT), 90);
         for _ in 0..500 {
             assert_eq!(bench.serve(1, Ending::Answered), 0);
-            assert_eq!(bench.offer(1, 0, PATIENT), 1);
+            assert_eq!(bench.push(1, 0, PATIENT), 1);
         }
         assert!(!bench.queue.is_overloaded());
     }
@@ -351,39 +400,65 @@ mod tests {
     #[test]
     fn deadlines_count_once_a_call_has_waited_for_half_of_its_time() {
         let (mut bench, timeout) = (Bench::new(), Duration::from_secs(2));
-        bench.offer(100, 0, timeout);
+        bench.push(100, 0, timeout);
         assert_eq!(bench.serve(19, Ending::Answered), 0);
         // The second that is left is enough for 20 calls, and half of that is the margin.
         assert!((68..=72).contains(&bench.serve(1, Ending::Answered)));
-        assert_eq!(bench.offer(100, 0, timeout / 4), 0);
-        bench.offer(100, 0, timeout);
+        assert_eq!(bench.push(100, 0, timeout / 4), 0);
+        bench.push(100, 0, timeout);
         assert!((18..=21).contains(&bench.queue.waiting.len()));
         bench.queue.drain();
-        assert_eq!(bench.offer(2, 0, Duration::from_millis(1)), 1);
+        assert_eq!(bench.push(2, 0, Duration::from_millis(1)), 1);
         for _ in 0..CALM_TICKS {
             bench.tick();
         }
-        assert_eq!(bench.offer(100, 0, timeout / 4), 100);
+        assert_eq!(bench.push(100, 0, timeout / 4), 100);
     }
 
     #[test]
     fn callers_that_leave_without_warning_show_their_patience() {
         let mut bench = Bench::new();
-        bench.offer(100, 0, PATIENT);
+        bench.push(100, 0, PATIENT);
         for ending in [Ending::InVain, Ending::Answered].repeat(9) {
             assert_eq!(bench.serve(1, ending), 0);
         }
         // These have taken a second.
         bench.serve(2, Ending::InVain);
         assert_eq!(bench.tick(), 79);
-        bench.offer(100, 0, PATIENT);
+        bench.push(100, 0, PATIENT);
         assert!((8..=11).contains(&bench.queue.waiting.len()));
+    }
+
+    #[test]
+    fn an_offer_holds_a_place_until_its_call_arrives_or_an_election_timeout_passes() {
+        const LARGE: usize = 1 << 20;
+        let mut bench = Bench::new();
+        assert_eq!(bench.offer(100, LARGE, PATIENT), 64);
+        assert_eq!(bench.push(1, 0, PATIENT), 1);
+        assert_eq!(bench.push(4, LARGE, PATIENT), 4);
+        assert_eq!(bench.offer(100, LARGE, PATIENT), 0);
+        bench.serve(5, Ending::Answered);
+        assert_eq!(bench.offer(100, LARGE, PATIENT), 4);
+        for _ in 0..OFFER_TICKS {
+            bench.tick();
+        }
+        assert_eq!(bench.offer(100, LARGE, PATIENT), 64);
+        assert_eq!(bench.offer(5000, 0, PATIENT), 4096 - 64);
+    }
+
+    #[test]
+    fn under_overload_only_the_offers_that_can_be_served_in_time_are_accepted() {
+        let mut bench = Bench::new();
+        bench.push(2, 0, PATIENT);
+        bench.serve(2, Ending::InVain);
+        // A call takes one tick alone. Each call ahead of it counts for two.
+        assert_eq!(bench.offer(100, 0, 6 * bench.queue.tick), 3);
     }
 
     #[test]
     fn no_call_waits_longer_than_five_election_timeouts() {
         let mut bench = Bench::new();
-        bench.offer(1, 0, PATIENT);
+        bench.push(1, 0, PATIENT);
         let refused_at = (1..).find(|_| bench.tick() == 1);
         assert_eq!(refused_at, Some(5 * ELECTION_TICKS + 1));
     }

@@ -297,7 +297,7 @@ async fn receive<'a>(
     }
     let (call, fields) = framed.receive::<Call>().await?;
     Ok(Received {
-        call,
+        call: call.complete(&fields)?,
         number: fields.get(Field::CallNumber)?,
         deadline: Deadline::from_fields(&fields, arrived)?,
         memory,

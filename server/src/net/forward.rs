@@ -34,8 +34,9 @@ pub async fn route(
         return Ok(Held(Answer::Refused(why), None));
     }
     let forwards = access.purpose.is_balanced && call.validate().is_ok();
-    let is_for_leader =
-        call.is_command() || call.is_change() || matches!(call, Call::Read(_) | Call::Compare);
+    let is_for_leader = call.is_command()
+        || call.is_change()
+        || matches!(call, Call::Read(_) | Call::Compare | Call::Offer(_));
     // Boxed, or every call would move their large states.
     let answer = match call {
         Call::StatusOf(id) | Call::Snapshot { node: Some(id), .. }

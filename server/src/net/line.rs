@@ -101,7 +101,8 @@ impl Line {
             }
             Line::Own(framed, cluster) => {
                 framed.allow(wire::FRAME_BYTES_MAX);
-                framed.push_with(call, &Deadline::to_fields(deadline));
+                let (call, fields) = call.to_frame(Deadline::to_fields(deadline));
+                framed.push_with(call, &fields);
                 framed.flush().await?;
                 loop {
                     match framed.receive::<Answer>().await? {
@@ -294,7 +295,8 @@ fn push_call<S>(writer: &mut Framed<S>, queued: Queued, calls: &Mutex<Calls>) {
         return;
     }
     let fields = Deadline::to_fields(queued.deadline).with(Field::CallNumber, &queued.number);
-    writer.push_with(&queued.call, &fields);
+    let (call, fields) = queued.call.to_frame(fields);
+    writer.push_with(call, &fields);
     let mut calls = lock(calls);
     calls.waiting.insert(queued.number, queued.waiter);
     calls.silent_since.get_or_insert_with(rt::now);

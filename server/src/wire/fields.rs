@@ -82,6 +82,8 @@ pub enum Field {
     Blank = 35,
     /// In a status.
     Waiting = 36,
+    /// In a call for the status, which it turns into a `Call::Offer`: the size of the command.
+    Offer = 37,
 }
 
 /// A frame can't make its reader remember more fields than this.

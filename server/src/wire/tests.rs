@@ -386,6 +386,14 @@ fn withdrawals_and_foundings() {
 }
 
 #[test]
+fn an_offer_is_a_call_for_the_status_with_a_field() {
+    let (call, fields) = Call::Offer(300).to_frame(Fields::default());
+    assert_eq!(*call, Call::Status);
+    assert_eq!(fields.encode(vec![]), [37, 3, 1, 0xac, 2]);
+    assert_eq!(Call::Status.complete(&fields).unwrap(), Call::Offer(300));
+}
+
+#[test]
 fn the_headway_of_a_peer() {
     let (own, told) = (Headways::default(), Headways::default());
     own.set_room(300);
