@@ -207,7 +207,7 @@ pub fn validate_body(body: &[u8]) -> Result<(), String> {
 }
 
 /// Names a command, so that the engine recognizes a retry.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Session {
     pub client: u64,
     pub sequence: u64,

@@ -133,7 +133,7 @@ impl Core {
         self.horizon.applied.retain(|id, _| voters.contains(id));
         let (mut allowances, mut for_successor) = (Vec::new(), None);
         for id in voters {
-            // `commands.rs` paces this server, and a new process of a peer has told nothing yet.
+            // `commands/mod.rs` paces this server, and a new process of a peer has told nothing yet.
             let Some(headway) = self.shared.headways.of_peer(id) else {
                 allowances.push(Allowance::UNLIMITED);
                 continue;

@@ -29,6 +29,7 @@ const LUCK_MAX: f64 = 1.5;
 /// Once the cost has risen by this factor, a late answer puts `alone` in doubt.
 const COST_RISE_MAX: f64 = 1.5;
 
+#[derive(Clone, Hash)]
 pub struct Meter {
     tick: Duration,
     /// The answers, and the time during which there were calls.

@@ -7,7 +7,7 @@ use crate::config::ELECTION_TICKS;
 
 /// Beyond this many rises, the newest ones are merged.
 const RISES_MAX: usize = 1 << 14;
-/// A leader keeps its log short (`commands.rs`), so its lag stays small. Commands that keep waiting
+/// A leader keeps its log short (`commands/mod.rs`), so its lag stays small. Commands that keep waiting
 /// this long, before the log and in it, show a state machine that can't keep up.
 const SATURATED_TICKS: u32 = 3 * ELECTION_TICKS / 4;
 

@@ -37,6 +37,7 @@ const OFFER_TICKS: u32 = ELECTION_TICKS;
 
 pub const OVERLOADED: &str = "it is overloaded, and would not answer in time";
 
+#[derive(Clone, Hash)]
 pub struct Queue<T> {
     waiting: VecDeque<Waiting<T>>,
     bytes: usize,
@@ -51,17 +52,20 @@ pub struct Queue<T> {
     was_last_in_vain: bool,
 }
 
+#[derive(Clone, Hash)]
 struct Waiting<T> {
     call: T,
     bytes: usize,
     arrived: Instant,
 }
 
+#[derive(Clone, Hash)]
 struct Offer {
     bytes: usize,
     ticks_left: u32,
 }
 
+#[derive(Clone, Hash)]
 struct Overload {
     ticks_left: u32,
     /// That of a caller without a deadline.
@@ -69,7 +73,7 @@ struct Overload {
 }
 
 /// Goes with a call from [`Queue::pop`] to [`Queue::finish`].
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Hash)]
 pub struct Ticket {
     arrived: Instant,
     popped: Instant,
@@ -123,6 +127,16 @@ impl<T> Queue<T> {
 
     pub fn under_way(&self) -> usize {
         self.under_way
+    }
+
+    #[cfg(all(test, not(madsim)))]
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    #[cfg(all(test, not(madsim)))]
+    pub fn offers(&self) -> usize {
+        self.offers.len()
     }
 
     /// See [`Meter::window`].

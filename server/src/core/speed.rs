@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::config::ELECTION_TICKS;
 
-#[derive(Default)]
+#[derive(Clone, Default, Hash)]
 pub struct Speed {
     total: Done,
     /// `total` at each of those ticks, oldest first.
@@ -13,7 +13,7 @@ pub struct Speed {
 }
 
 /// A number of calls or entries, and the time for them.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Done {
     pub count: u64,
     pub time: Duration,

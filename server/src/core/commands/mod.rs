@@ -1,6 +1,9 @@
 //! The commands of clients. They wait here until the cluster will soon have time for them: in the
 //! log, they could no longer be refused or abandoned, and each linearizable read would wait for them.
 
+#[cfg(all(test, not(madsim)))]
+mod model;
+
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
