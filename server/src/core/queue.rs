@@ -261,7 +261,7 @@ impl<T> Queue<T> {
         self.waiting.clear();
         self.offers.clear();
         (self.bytes, self.under_way) = (0, 0);
-        self.overload = None;
+        (self.overload, self.was_last_in_vain) = (None, false);
         self.meter.reset();
     }
 
