@@ -1,6 +1,7 @@
 //! The beginning of a connection: TLS if it is configured, then who speaks to whom.
 
 use std::net::SocketAddr;
+use std::pin::pin;
 
 use super::security::Proof;
 use super::slots::Party;
@@ -205,16 +206,30 @@ async fn greet(
     Ok((Ok(framed), fields))
 }
 
-/// Reads the other side's `Hello`, and sends it the verdict. `admit` may refuse too.
+/// Reads the other side's `Hello`, and sends it the verdict. `admit` may refuse too, and so does
+/// `replaced` if it ends before the `Hello` comes.
 pub async fn accept<T>(
     shared: &Shared,
     stream: TcpStream,
+    replaced: impl Future<Output = WireError>,
     admit: impl FnOnce(Party) -> Result<T, String>,
 ) -> Result<(Framed<Stream>, T, Access), WireError> {
     let config = &shared.config;
-    let (stream, proof) = config.security.accept(stream).await?;
+    let mut replaced = pin!(replaced);
+    let (stream, proof) = tokio::select! {
+        biased;
+        secured = config.security.accept(stream) => secured?,
+        // No frame can be sent before TLS is set up.
+        why = &mut replaced => return Err(why),
+    };
     let mut framed = Framed::new(stream);
-    let frame = match framed.read().await {
+    let read = tokio::select! {
+        biased;
+        frame = framed.read() => frame,
+        why = replaced => Err(why),
+    };
+    let frame = match read {
+        Err(why @ WireError::Refused(_)) => Err(why),
         // It gets an answer, because it could not tell a closed connection from a crash.
         Err(WireError::Oversized(_)) if framed.has_tls_record() => Err(WireError::Permanent(
             "it uses TLS, and this server has none".to_owned(),

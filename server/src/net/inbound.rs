@@ -34,14 +34,13 @@ pub async fn serve(shared: Arc<Shared>, slots: Arc<Slots>, stream: TcpStream, fr
 async fn converse(shared: &Shared, slots: &Slots, stream: TcpStream) -> Result<!, WireError> {
     let limit = HANDSHAKE_TIMEOUTS * shared.config.election_timeout;
     let is_reserved = slots.descriptors.is_reserved(rt::descriptor_of(&stream));
-    let accept = handshake::accept(shared, stream, |party| slots.admit(party, is_reserved));
-    let (framed, slot, access) = tokio::select! {
-        biased;
-        _ = slots.begin_handshake(is_reserved) => Err(WireError::Refused("too many handshakes".to_owned())),
-        accepted = rt::timeout(limit, accept) => {
-            accepted.unwrap_or(Err(WireError::TimedOut("in the handshake")))
-        }
-    }?;
+    let replaced = slots.begin_handshake(is_reserved);
+    let accept = handshake::accept(shared, stream, replaced, |party| {
+        slots.admit(party, is_reserved)
+    });
+    let accepted = rt::timeout(limit, accept).await;
+    let (framed, slot, access) =
+        accepted.unwrap_or(Err(WireError::TimedOut("in the handshake")))?;
     match slot {
         Slot::Peer(peer, replaced) => until(replaced, serve_peer(shared, framed, peer)).await,
         Slot::Forwarder(replaced) => {

@@ -8,6 +8,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, oneshot};
 
 use super::descriptors::Descriptors;
 use crate::addresses::PEERS_MAX;
+use crate::wire::WireError;
 use crate::{NodeId, lock};
 
 const HANDSHAKES_MAX: usize = 256;
@@ -93,11 +94,17 @@ impl Slots {
         }
     }
 
-    pub fn begin_handshake(&self, is_reserved: bool) -> Replaced {
-        if is_reserved {
-            (self.reserved_handshakes).enter(self.descriptors.handshakes_max())
+    /// Ends with the reason, when the handshake must make room for another.
+    pub fn begin_handshake(&self, is_reserved: bool) -> impl Future<Output = WireError> {
+        let (replaced, why) = if is_reserved {
+            let replaced = (self.reserved_handshakes).enter(self.descriptors.handshakes_max());
+            (replaced, "too many handshakes for its limit of open files")
         } else {
-            self.handshakes.enter(HANDSHAKES_MAX)
+            (self.handshakes.enter(HANDSHAKES_MAX), "too many handshakes")
+        };
+        async move {
+            let Err(_) = replaced.await;
+            WireError::Refused(why.to_owned())
         }
     }
 

@@ -7,7 +7,7 @@ use tokio::net::TcpStream;
 use tokio::process::Child;
 
 use super::{PATIENCE, Ports, command, example, patiently};
-use crate::versions::exchange;
+use crate::versions::{exchange, read_frame};
 
 const LIMIT: usize = 128;
 const ACCEPTED: u8 = 2;
@@ -52,6 +52,10 @@ async fn clients_leave_descriptors_for_an_operator_a_new_peer_and_a_snapshot() {
     for _ in 0..LIMIT {
         crowd.push(TcpStream::connect(&addresses[0]).await.unwrap());
     }
+    let replaced = crowd.len() - LIMIT / 2;
+    let refusal = patiently("a refusal", read_frame(&mut crowd[replaced])).await;
+    let refusal = String::from_utf8_lossy(&refusal);
+    assert!(refusal.contains("limit of open files"), "{refusal}");
 
     operator
         .add_learner(NodeId(2), &addresses[1])
