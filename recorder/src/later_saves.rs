@@ -18,7 +18,7 @@ mod transient;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ffi::OsString;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -255,15 +255,12 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
             runs: &mut runs,
             lock_age: LockAge::AfterReboot,
         };
-        let lines = saving_lines
-            .iter()
-            .flat_map(|lines| [lines.first, lines.last]);
-        let lines = Vec::from_iter(lines.filter_map(|line| recording.printed().nth(line - 1)));
+        let lines = saving_lines.map_or_default(|lines| lines.first - 1..lines.last);
         let mut result = Ok(());
         while let Some(state) = self.next(&mut queue, tested)
             && budget.spent() < until
         {
-            match self.test_after(state, &mut judge, &lines, tested, until) {
+            match self.test_after(state, &mut judge, lines.clone(), tested, until) {
                 Ok(ControlFlow::Continue(())) => drop(queue.pop_front()),
                 Ok(ControlFlow::Break(())) => queue.clear(),
                 Err(stop) => {
@@ -283,7 +280,7 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
         &self,
         state: &Sampled,
         judge: &mut Judge<'_, '_>,
-        saving_lines: &[&str],
+        saving_lines: Range<usize>,
         tested: &mut Tested,
         until: Duration,
     ) -> Result<ControlFlow<()>, Stop> {

@@ -11,6 +11,7 @@
 mod command;
 mod diff;
 mod early;
+mod kinds;
 mod lines;
 mod next_run;
 mod oracle;

@@ -12,13 +12,13 @@ use crate::check::{Checker, NextRun, NextRunCheck};
 use crate::omission::Omission;
 use crate::recovery::{Continued, Recovery, SecondRun};
 
-/// Returns the run with its findings if it has any, and adds its gaps to `left_out`. `saving_lines`: some
-/// lines with which the first run acknowledges a save.
+/// Returns the run with its findings if it has any, and adds its gaps to `left_out`. `saving_lines`: the
+/// indexes of the first run's lines, from its first save to its last.
 pub(super) fn search_next_run(
     checker: &Checker<'_>,
     first: &Crash,
     run: &NextRun,
-    saving_lines: &[&str],
+    saving_lines: Range<usize>,
     until: Duration,
     left_out: &mut BTreeSet<Omission>,
 ) -> Result<Option<Recovery>, Stop> {

@@ -9,11 +9,11 @@ use crate::machine::recorder;
 
 const ONLY_FIRST_RUN: &str = "--observe ./show --no-later-saves";
 
-/// Prints these words, and saves before each that has a `+`.
+/// Prints these words, and saves before each that has a `+`. A `_` is a space.
 fn printing(words: &str) -> Shell {
     let lines = words.split(' ').map(|word| match word.strip_prefix('+') {
-        Some(word) => format!("{REPLACE}; echo {word}"),
-        None => format!("echo {word}"),
+        Some(word) => format!("{REPLACE}; echo {}", word.replace('_', " ")),
+        None => format!("echo {}", word.replace('_', " ")),
     });
     shell("cat log", &Vec::from_iter(lines).join("\n"))
 }
@@ -24,6 +24,8 @@ fn data_that_may_belong_to_earlier_lines_is_a_blind_gap() {
     for (words, unclear) in [
         ("saved saved +done", "done"),
         ("saved +done", "done"),
+        ("INFO_saved INFO_saved +INFO_done", "INFO done"),
+        ("+saved +saved +db_flushed db_closed", "db flushed"),
         ("+saved +saved +closed", "closed"),
         ("+saved +closed bye", "closed"),
         ("saved +flushed saved +flushed", "flushed"),
@@ -53,6 +55,7 @@ fn lines_that_leave_no_doubt_need_no_option() {
         "+put +deleted +put",
         "+commit changed +commit changed",
         "+4fa1 +b77c",
+        "+saved_alice +saved_bob",
     ] {
         test(&printing(words), ONLY_FIRST_RUN, 0);
     }

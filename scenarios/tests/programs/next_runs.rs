@@ -75,6 +75,37 @@ fn a_line_promises_data_that_the_program_only_finds() {
     second_crash(&once("saved", ":"), "");
     test(&once("saved", "sync ."), OBSERVE, 0);
     test(&once("skipped", ":"), OBSERVE, 0);
+    second_crash(&once("already saved", ":"), "--ack saved");
+}
+
+#[test]
+fn a_greeting_promises_nothing_and_excuses_nothing() {
+    require!(recorder());
+    for (greeting, line) in [
+        ("INFO starting", "INFO saved"),
+        ("$(wc -l < log)", "$(wc -l < log)"),
+    ] {
+        let program = format!("echo {greeting}; for i in 1 2; do {REPLACE}; echo {line}; done");
+        test(&shell("cat log", &program), OBSERVE, 0);
+    }
+    let save = "{ echo \"$data\"; echo new; } > t; sync t; mv t log; sync .; echo saved";
+    let program =
+        |tidy: &str| format!("data=$(cat log); if [ -e t ]; then {tidy}; echo tidied; fi; {save}");
+    second_crash(&shell("cat log", &program(": > log; sync log")), "");
+    test(&shell("cat log", &program("rm t")), OBSERVE, 0);
+}
+
+#[test]
+fn the_save_that_a_kill_interrupts_may_be_lost_after_a_later_one() {
+    require!(recorder());
+    let show = "cat log other | grep -a '^<[0-9]*>$' || :";
+    let add = "printf '\\n<%s>\\n' $(\"${0%/*}/show\" | wc -l) >> $file";
+    let program = format!("for file in log other; do {add}; sync $file; echo saved; done");
+    test(
+        &shell(show, &program),
+        &format!("{OBSERVE} --setup 'touch other'"),
+        0,
+    );
 }
 
 #[test]

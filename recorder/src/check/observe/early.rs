@@ -10,6 +10,7 @@ use afterimage_disk::__private::{changed_paths, ignored_kind, kind_of};
 use afterimage_disk::recording::quoted;
 
 use super::diff::{added_lines, lines_added};
+use super::kinds::{Kinds, first_word};
 use super::{Moment, Observer};
 use crate::acks::AckTexts;
 use crate::check::probe::lines_of_each_kind;
@@ -106,16 +107,17 @@ pub fn late_data(observer: &Observer<'_>) -> Option<Omission> {
 /// `done` looks just like `working`, `working`, `saved`, so only the user can tell them apart.
 fn unclear_line<'a>(observer: &Observer<'a>, are_given: bool) -> Option<&'a str> {
     let lines = Vec::from_iter(observer.recording.printed());
-    let kinds = Vec::from_iter(lines.iter().map(|line| first_word(line)));
+    let of_run = Kinds::of(&lines);
+    let kinds = Vec::from_iter(lines.iter().map(|line| of_run.kind(line)));
     let adds_data = |line: usize| adds_data(observer, line);
     let last_change = (0..lines.len()).rfind(|line| adds_data(*line) != Some(false))?;
-    let mut counts: BTreeMap<&String, usize> = BTreeMap::new();
+    let mut counts: BTreeMap<_, usize> = BTreeMap::new();
     for kind in &kinds {
         *counts.entry(kind).or_default() += 1;
     }
     // No data follows these lines, so their kinds need not stand for any.
     let trailing = BTreeSet::from_iter(&kinds[last_change + 1..]);
-    let mut waiting = BTreeSet::new();
+    let mut waiting: BTreeSet<&(usize, &str)> = BTreeSet::new();
     for (line, kind) in kinds.iter().enumerate() {
         match adds_data(line) {
             None => waiting.clear(),
@@ -124,10 +126,19 @@ fn unclear_line<'a>(observer: &Observer<'a>, are_given: bool) -> Option<&'a str>
                 waiting.extend((!is_greeting && !trailing.contains(kind)).then_some(kind));
             }
             Some(true) => {
-                let is_farewell = line == last_change
-                    && line > 0
-                    && counts[kind] == 1
-                    && !names_its_data(observer, &lines, line);
+                let is_farewell = line == last_change && {
+                    let is_like = |earlier: usize| kinds[earlier] == *kind;
+                    // As in `saved alice`, `saved bob`.
+                    let are_keys = of_run.has_prefix()
+                        && counts.len() == lines.len()
+                        && (0..line).all(|earlier| adds_data(earlier) != Some(false));
+                    let has_saved = (0..line)
+                        .any(|earlier| is_like(earlier) && adds_data(earlier) != Some(false));
+                    !((0..line).all(is_like)
+                        || has_saved
+                        || are_keys
+                        || names_its_data(observer, &lines, line))
+                };
                 if waiting.iter().any(|idle| *idle != kind) || is_farewell && !are_given {
                     return Some(lines[line]);
                 }
@@ -199,14 +210,4 @@ fn is_one_line_ahead(observer: &Observer<'_>) -> bool {
             && next < kinds.len()
             && [start, start + 1, next].map(adds_data) == [Some(false), Some(true), Some(true)]
     })
-}
-
-/// Lines with the same first word read alike, and so do all that begin with a number or an ID.
-pub fn first_word(line: &str) -> String {
-    let word = line.split_whitespace().next().unwrap_or_default();
-    if word.contains(char::is_numeric) {
-        "0".to_owned()
-    } else {
-        word.to_owned()
-    }
 }

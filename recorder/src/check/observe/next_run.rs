@@ -5,14 +5,16 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::Range;
 use std::time::Duration;
 
 use afterimage_disk::disk::SimFs;
 use afterimage_disk::explain::{self, CheckError, CheckRequest, Progress, StateChecker};
 
-use super::diff::{closest_difference, lines_added};
-use super::early::first_word;
+use super::diff::{added_lines, closest_difference, lines_added};
+use super::kinds::Kinds;
 use super::{LAST, Moment, NEXT, Observation, Observer};
+use crate::acks::AckTexts;
 use crate::check::executor::Cache;
 use crate::check::oracle::Halt;
 use crate::check::{Checker, Executor, Trouble, Verdict};
@@ -38,6 +40,8 @@ pub(crate) struct NextRunCheck<'a, 'c> {
     first: &'a Checker<'c>,
     executor: &'a Executor<'c>,
     observer: Observer<'a>,
+    /// The files at the last acknowledgement before the first crash, and at the one after it.
+    around_crash: [&'a SimFs; 2],
     run: &'a NextRun,
     earlier_lines: usize,
     /// The index of the mark at which the run starts.
@@ -49,11 +53,11 @@ pub(crate) struct NextRunCheck<'a, 'c> {
 }
 
 impl<'a, 'c> NextRunCheck<'a, 'c> {
-    /// `saving`: lines that have acknowledged a save in the first run. `None` if the time is up.
+    /// `saving`: the indexes of the first run's lines, from its first save to its last. `None` if the time is up.
     pub fn new(
         first: &'a Checker<'c>,
         run: &'a NextRun,
-        saving: &[&str],
+        saving: Range<usize>,
         until: Duration,
     ) -> Result<Option<Self>, Trouble> {
         let (Some(model), Some(executor)) = (first.oracle.observer(), first.oracle.executor())
@@ -74,13 +78,15 @@ impl<'a, 'c> NextRunCheck<'a, 'c> {
             first,
             executor,
             observer: observer.map_err(Trouble::Play)?,
+            around_crash: [0, 1].map(|more| model.reference_state(run.acknowledged + more)),
             run,
             earlier_lines,
             start: earlier_lines + usize::from(restart.is_some()),
             greetings: 0,
             until,
         };
-        let greetings = crate::check::oracle::unless_halted(check.count_greetings(saving))?;
+        let greetings =
+            crate::check::oracle::unless_halted(check.count_greetings(model.recording, saving))?;
         Ok(greetings.map(|greetings| {
             check.greetings = greetings;
             check
@@ -88,20 +94,70 @@ impl<'a, 'c> NextRunCheck<'a, 'c> {
     }
 
     /// A line that reads like a save counts even if it adds nothing: the program may have found the
-    /// data in the page cache.
-    fn count_greetings(&self, saving: &[&str]) -> Result<usize, Halt> {
-        let words = BTreeSet::from_iter(saving.iter().map(|line| first_word(line)));
-        let lines = self.run.recording.printed().skip(self.earlier_lines);
-        let mut count = 0;
-        for (line, mark) in lines.zip(&self.observer.marks[self.start + 1..]) {
-            if words.contains(&first_word(line))
-                || !self.has_only_recovered(&mark.disk, Cache::Use)?
-            {
-                break;
-            }
-            count += 1;
+    /// data in the page cache. But the first run's own greetings may read like that too.
+    fn count_greetings(&self, first: &Recording, saving: Range<usize>) -> Result<usize, Halt> {
+        if AckTexts::of(first).are_given() {
+            return Ok(0);
         }
-        Ok(count)
+        let of_first = Vec::from_iter(first.printed());
+        let kinds = Kinds::of(&of_first);
+        let of_saves =
+            BTreeSet::from_iter(of_first[saving.clone()].iter().map(|line| kinds.kind(line)));
+        let lines = Vec::from_iter(self.run.recording.printed().skip(self.earlier_lines));
+        let is_save = |index: &usize| {
+            let kind = kinds.kind(lines[*index]);
+            of_saves.contains(&kind)
+                && !(*index < saving.start && kinds.kind(of_first[*index]) == kind)
+        };
+        if let Some(first_save) = (0..lines.len()).find(is_save) {
+            return Ok(first_save);
+        }
+        for (index, mark) in self.observer.marks[self.start + 1..][..lines.len()]
+            .iter()
+            .enumerate()
+        {
+            if !self.has_only_recovered(&mark.disk, Cache::Use)? {
+                return Ok(index);
+            }
+        }
+        Ok(lines.len())
+    }
+
+    /// The data at a mark, if the run is right to have it there. At a greeting it is not, if data has only
+    /// vanished, or has vanished and is back at the exit.
+    fn reference(&self, mark: usize) -> Result<Observation, Halt> {
+        let (seen, start) = (self.look(mark)?, self.look(self.start)?);
+        if mark > self.start + self.greetings {
+            return Ok(seen);
+        }
+        let end = self.look(self.observer.marks.len() - 1)?;
+        let (vanished, back) = (added_lines(&seen, &start), added_lines(&seen, &end));
+        let is_loss = !vanished.is_empty() && lines_added(&start, &seen) == 0
+            || vanished.iter().any(|line| back.contains(line));
+        Ok(if is_loss { start } else { seen })
+    }
+
+    /// Whether the state lacks only the save that the kill has interrupted. Nobody has acknowledged that one,
+    /// unless the next run does so in place of a save of its own.
+    fn undoes_interrupted_save(
+        &self,
+        seen: &Observation,
+        expected: &Observation,
+    ) -> Result<bool, Halt> {
+        let start = self.look(self.start)?;
+        if self.run.earlier_events == 0 || seen.verdict.is_err() || *expected == start {
+            return Ok(false);
+        }
+        let [before, after] = self
+            .around_crash
+            .map(|disk| self.executor.observe_in_time(disk, Cache::Use));
+        let (before, after) = (before?, after?);
+        let change =
+            |old, new| [added_lines(old, new), added_lines(new, old)].map(BTreeSet::from_iter);
+        let save = change(&before, &after);
+        Ok(after == start
+            && save.iter().any(|lines| !lines.is_empty())
+            && change(seen, expected) == save)
     }
 
     /// Whether the first crash itself could have left this data.
@@ -138,11 +194,13 @@ impl<'a, 'c> NextRunCheck<'a, 'c> {
         let is_final = mark + 2 == self.observer.marks.len();
         let name_of_next = if is_final { "at the end" } else { NEXT };
         let marks = [
-            (name_of_last, self.look(mark)?),
-            (name_of_next, self.look(mark + 1)?),
+            (name_of_last, self.reference(mark)?),
+            (name_of_next, self.reference(mark + 1)?),
         ];
         if seen.verdict.is_ok() && marks.iter().any(|(_, expected)| *expected == seen)
             || is_recovery && self.has_only_recovered(disk, Cache::Use)?
+            || self.undoes_interrupted_save(&seen, &marks[0].1)?
+            || self.undoes_interrupted_save(&seen, &marks[1].1)?
             || self.is_in_between(&seen, mark, is_recovery)?
             || self.first.explore.integrity && self.is_earlier(disk, &seen, mark)?
         {
