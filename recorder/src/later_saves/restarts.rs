@@ -134,6 +134,8 @@ pub(crate) fn restart_beside_leftovers(
             Outcome::Stops(message) | Outcome::Fails(message) | Outcome::Skips(message) => {
                 Some(Omission::FailsBesideLeftovers { names, message })
             }
+            // That kill also leaves a draft, which the report names already.
+            Outcome::CannotRun(why) if restarts.omissions.iter().any(|earlier| matches!(earlier, Omission::RefusesDraft { message, .. } if why.ends_with(message))) => continue,
             Outcome::CannotRun(why) => Some(leftover.untried(why)),
             Outcome::TooSlow => Some(Omission::LaterSavesStopped),
         };

@@ -134,7 +134,7 @@ fn the_first_save_of_each_kind_is_crashed_even_if_it_is_like_those_of_the_first_
     let data = format!("if {is_whole} || [ ! -e backup ]; then cat log; else cat backup; fi");
     let program = |may_replace: &str| {
         let saves = "for i in 1 2 3; do echo x$(cat count) > t; sync t; mv t count; sync .; echo saved; done";
-        let keep = format!("if {may_replace}; then mv log backup; sync .; fi");
+        let keep = format!("if {may_replace}; then sync log; mv log backup; sync .; fi");
         let close = "printf '%s\\n' \"$data\" > log; sync log .; rm -f backup; sync .";
         let program = format!("data=$({data}); {saves}; {keep}; {close}");
         shell(&format!("{data}; cat count 2> /dev/null || :"), &program)
