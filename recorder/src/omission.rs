@@ -106,6 +106,8 @@ pub(crate) enum Omission {
         "a kill can leave {names}, beside which the program stops with an error ({message}). Remove it at the start"
     )]
     RefusesDraft { names: String, message: String },
+    #[error("after a kill, the program may stop with an error and keep the old files ({0})")]
+    RefusesRestart(String),
 
     // `--observe` and `--old-or-new`.
     #[error(
@@ -391,7 +393,7 @@ impl Omission {
             | UnknownCoverage => Some(GapClass::Sampled),
             InRecovery(class, _) | AfterFault(class, _) => Some(*class),
             // A sync that is not seen adds crash states, and removes none.
-            IdleLines { .. } | RecoverySyncs | RefusesDraft { .. } => None,
+            IdleLines { .. } | RecoverySyncs | RefusesDraft { .. } | RefusesRestart(_) => None,
         }
     }
 }

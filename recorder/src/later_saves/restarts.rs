@@ -117,6 +117,7 @@ pub(crate) fn restart_beside_leftovers(
             Outcome::Stops(text)
             | Outcome::Fails(text)
             | Outcome::Skips(text)
+            | Outcome::StopsAnyway(text)
             | Outcome::CannotRun(text)
                 if is_known(&text) =>
             {
@@ -134,9 +135,17 @@ pub(crate) fn restart_beside_leftovers(
             Outcome::Stops(message) | Outcome::Fails(message) | Outcome::Skips(message) => {
                 Some(Omission::FailsBesideLeftovers { names, message })
             }
-            // That kill also leaves a draft, which the report names already.
-            Outcome::CannotRun(why) if restarts.omissions.iter().any(|earlier| matches!(earlier, Omission::RefusesDraft { message, .. } if why.ends_with(message))) => continue,
-            Outcome::CannotRun(why) => Some(leftover.untried(why)),
+            Outcome::StopsAnyway(why) if is_old_or_new && !leftover.has_lock() => {
+                let is_first = restarts
+                    .omissions
+                    .iter()
+                    .all(|earlier| matches!(earlier, Omission::ManyLeftovers { .. }));
+                (restarts.omissions).extend(is_first.then_some(Omission::RefusesRestart(why)));
+                continue;
+            }
+            Outcome::StopsAnyway(why) | Outcome::CannotRun(why) => {
+                Some(leftover.untried(format!("it fails without that too: {why}")))
+            }
             Outcome::TooSlow => Some(Omission::LaterSavesStopped),
         };
         restarts.omissions.extend(gap);
@@ -258,7 +267,9 @@ enum Outcome {
     Fails(String),
     /// Only beside the leftover, it ends as usual and leaves out a save or spoils it.
     Skips(String),
-    /// It fails without the leftover too.
+    /// It ends with this error without the leftover too, and neither run has changed an old file.
+    StopsAnyway(String),
+    /// It fails in another way without the leftover too.
     CannotRun(String),
     TooSlow,
 }
@@ -321,11 +332,10 @@ impl Restarter<'_> {
         }
         match &control.failure {
             Some(_) if control.has_timed_out => return Ok(Outcome::TooSlow),
-            Some(how) => {
-                return Ok(Outcome::CannotRun(format!(
-                    "it fails without that too: {how}"
-                )));
+            Some(how) if first.may_have_harmed || control.may_have_harmed => {
+                return Ok(Outcome::CannotRun(how.clone()));
             }
+            Some(how) => return Ok(Outcome::StopsAnyway(how.clone())),
             None => expected.retain(|role| control.saved.contains(role)),
         }
         if first.outcome(&expected) == Outcome::Works && first.hashes == control.hashes {

@@ -168,13 +168,14 @@ fn a_stale_lock_passes_only_if_the_user_says_so() {
             .contains("can't be run again"),
         "{report}"
     );
-    test("--old-or-new", &once("scratch"), "rmdir $lock", 3);
-    test(
-        "--old-or-new --no-later-saves",
-        &once("scratch"),
-        "rmdir $lock",
-        0,
+    let report = test("--old-or-new", &once("scratch"), "rmdir $lock", 0);
+    assert!(
+        report["notes"].to_string().contains("keep the old files"),
+        "{report}"
     );
+    test(WITHOUT_OBSERVER[0], &once("scratch"), "rmdir $lock", 3);
+    let empties = once("scratch").replace("|| exit", "|| { : > log; exit 1; }");
+    test("--old-or-new", &empties, "rmdir $lock", 3);
 }
 
 #[test]
