@@ -125,6 +125,8 @@ struct MemberModel {
     gaps: Vec<Gap>,
     /// Those that it has learned of in this incarnation, perhaps not durably.
     noticed: Vec<Gap>,
+    /// It has not begun to write its file `member` since then.
+    is_notice_unsaved: bool,
     /// Of this incarnation, and of all earlier ones.
     word: Word,
     earlier_word: Word,
@@ -167,7 +169,11 @@ impl MemberModel {
 
     fn boot(&mut self, incarnation: u64) {
         let noticed = std::mem::take(&mut self.noticed);
-        if self.barred.take().is_some() {
+        // A clearance may come before the doubt is saved. Its witnesses then remember, and must tell it again.
+        let is_forgotten = std::mem::take(&mut self.is_notice_unsaved)
+            && self.doubt.is_some()
+            && self.lost.is_some();
+        if self.barred.take().is_some() || is_forgotten {
             self.gaps.extend(noticed);
         } else if self.doubt == Some(Doubt::Votes) {
             // The end of its doubt may have just become durable.
@@ -439,7 +445,10 @@ impl RepairCheck {
     }
 
     fn file_operation(&mut self, id: NodeId, op: &OpRecord) {
-        self.member(id).last_save.observe(op);
+        let member = self.member(id);
+        member.last_save.observe(op);
+        member.is_notice_unsaved =
+            member.is_notice_unsaved && !(op.kind == OpKind::Write && op.path.contains("/member"));
         match (op.kind, op.outcome) {
             (OpKind::Rename, _) => {
                 let member = self.member(id);
