@@ -43,7 +43,7 @@ const GROUPS_OF_TEST: OptionGroups = &[
     ("The check (choose one)", "observe old-or-new check server"),
     (
         "Adjusting the check",
-        "in-between allow-backups caches integrity known check-limit private-network",
+        "ack in-between allow-backups caches integrity known check-limit private-network",
     ),
     (
         "Your real files and servers",
