@@ -135,7 +135,13 @@ pub(crate) fn restart_beside_leftovers(
             Outcome::Stops(message) | Outcome::Fails(message) | Outcome::Skips(message) => {
                 Some(Omission::FailsBesideLeftovers { names, message })
             }
-            Outcome::StopsAnyway(why) if is_old_or_new && !leftover.has_lock() => {
+            // The report of a written check says that it tests no save after a crash.
+            Outcome::StopsAnyway(_) | Outcome::CannotRun(_)
+                if !is_old_or_new && !leftover.has_lock() =>
+            {
+                continue;
+            }
+            Outcome::StopsAnyway(why) if !leftover.has_lock() => {
                 let is_first = restarts
                     .omissions
                     .iter()
