@@ -5,6 +5,7 @@
 //! Before a call takes effect, the back end passes it to `Tree::ask`. That describes it as a
 //! [`Call`] to the [`FaultHook`], if there is one, which may fail it or kill the program.
 
+pub mod acks;
 pub mod affinity;
 pub mod content;
 pub mod guard;

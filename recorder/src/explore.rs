@@ -10,7 +10,7 @@ use afterimage_disk::explain::{Options, Progress, resume_search};
 use afterimage_disk::recording::finished;
 use afterimage_disk::shard::Shard;
 
-use crate::acks::AckTexts;
+use crate::capture::acks::AckTexts;
 use crate::capture::notes::Note;
 use crate::check::{
     Budget, Check, Checker, Checking, Comparison, Expected, Explore, LaterSaves, Trouble,

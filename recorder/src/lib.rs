@@ -9,7 +9,6 @@
 // was found.
 //
 // `kill` stands apart: it kills a real process, to confirm a finding without the simulated disk.
-mod acks;
 mod capture;
 mod check;
 mod error;
@@ -92,7 +91,7 @@ pub use test::Test;
 /// What the other crates of this workspace need. It is outside of the promise of compatibility.
 #[doc(hidden)]
 pub mod __private {
-    pub use crate::acks::AckTexts;
+    pub use crate::capture::acks::AckTexts;
     pub use crate::home::has_home;
     pub use crate::inputs::{Input, Inputs};
     pub use crate::layout::lay_out_entries;

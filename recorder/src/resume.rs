@@ -7,8 +7,6 @@ use afterimage_disk::explain::Checkpoint;
 use afterimage_disk::numbers::plural;
 use serde::{Deserialize, Serialize};
 
-use crate::later_saves::Pass;
-
 /// The passed checks of a search that was stopped. They hold only for its recording and its check.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -20,6 +18,19 @@ pub struct Resume {
     /// The crashes after which the next run has passed.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) next_runs: BTreeMap<String, Pass>,
+}
+
+/// How the run after a crash has passed. The names are part of the stored format.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Pass {
+    Saved,
+    /// Nothing is missing, but the run has saved data that was there already.
+    SavedAgain,
+    /// There is no save to compare.
+    Idle,
+    /// Only a second crash can tell the state from one without a crash.
+    SameFiles,
 }
 
 impl Resume {

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use afterimage_disk::disk::{Entry, Kind, SimFs};
 use afterimage_disk::recording::FileNames;
 
-use crate::acks::AckTexts;
 use crate::capture::Changes;
+use crate::capture::acks::AckTexts;
 use crate::check::{CheckRunner, Executor, JobRecorder, LockAge, Trouble};
 use crate::layout::lay_out_with;
 use crate::originals::Originals;

@@ -1,6 +1,6 @@
 //! Which of a program's printed lines are acknowledgements.
 
-use crate::capture::notes::Note;
+use super::notes::Note;
 use crate::recording::Recording;
 
 /// The texts of `--ack`. A line is an acknowledgement if it has one of them, or if there are none.

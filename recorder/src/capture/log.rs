@@ -6,9 +6,9 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use super::acks::AckTexts;
 use super::content::Bytes;
 use super::notes::Note;
-use crate::acks::AckTexts;
 use crate::recording::{By, Detail, Event, FileId, Op, Owner};
 
 /// The longest write that the kernel passes on in one piece.

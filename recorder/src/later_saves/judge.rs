@@ -13,7 +13,6 @@ use afterimage_disk::disk::SimFs;
 use afterimage_disk::explain::{CheckRequest, Crash, Verdict};
 use afterimage_disk::lines::printable;
 use afterimage_disk::recording::quoted;
-use serde::{Deserialize, Serialize};
 
 use super::leftovers::files_of;
 use super::rerun::{Ending, Rerun, Rerunner, Start, view};
@@ -23,6 +22,7 @@ use crate::check::{Checker, Explore, LockAge, NextRun};
 use crate::faults::{Saved, Saves};
 use crate::omission::Omission;
 use crate::recording::Recording;
+use crate::resume::Pass;
 
 pub(super) enum Outcome {
     /// The state is wrong before any further save. The search of crash states reports it.
@@ -36,19 +36,6 @@ pub(super) enum Outcome {
     CannotRun(Omission),
     /// Each further run would take as long.
     Hangs(Omission),
-}
-
-/// A stopped search stores this, so the names are part of its format.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum Pass {
-    Saved,
-    /// Nothing is missing, but the run has saved data that was there already.
-    SavedAgain,
-    /// There is no save to compare.
-    Idle,
-    /// Only a second crash can tell the state from one without a crash.
-    SameFiles,
 }
 
 pub(super) struct Harmed {

@@ -12,7 +12,7 @@ use afterimage_disk::recording::quoted;
 use super::diff::{added_lines, lines_added};
 use super::kinds::{Kinds, first_word};
 use super::{Moment, Observer};
-use crate::acks::AckTexts;
+use crate::capture::acks::AckTexts;
 use crate::check::probe::lines_of_each_kind;
 use crate::omission::Omission;
 use crate::tmpdir;

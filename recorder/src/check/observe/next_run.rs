@@ -14,7 +14,7 @@ use afterimage_disk::explain::{self, CheckError, CheckRequest, Progress, StateCh
 use super::diff::{added_lines, closest_difference, lines_added};
 use super::kinds::Kinds;
 use super::{LAST, Moment, NEXT, Observation, Observer};
-use crate::acks::AckTexts;
+use crate::capture::acks::AckTexts;
 use crate::check::executor::Cache;
 use crate::check::oracle::Halt;
 use crate::check::{Checker, Executor, Trouble, Verdict};
