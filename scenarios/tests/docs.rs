@@ -99,7 +99,7 @@ fn every_link_leads_somewhere() {
 #[test]
 fn pages_and_sections_that_the_sources_name_exist() {
     fn split_name(text: &str) -> (&str, &str) {
-        let end = text.find(|c: char| !c.is_alphanumeric() && !"-_".contains(c));
+        let end = text.find(|c: char| !c.is_alphanumeric() && !"-_/".contains(c));
         text.split_at(end.unwrap_or(text.len()))
     }
 
@@ -125,8 +125,11 @@ fn pages_and_sections_that_the_sources_name_exist() {
 #[test]
 fn every_page_is_in_the_book() {
     let summary = fs::read_to_string(root().join("docs/SUMMARY.md")).expect("the book's contents");
-    let all = pages(&root().join("docs"));
-    let names = all.iter().filter_map(|page| page.file_name()?.to_str());
+    let docs = root().join("docs");
+    let all = pages(&docs);
+    let names = all
+        .iter()
+        .filter_map(|page| page.strip_prefix(&docs).ok()?.to_str());
     let missing: Vec<&str> = names
         .filter(|name| *name != "SUMMARY.md" && !summary.contains(&format!("({name})")))
         .collect();
