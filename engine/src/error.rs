@@ -140,7 +140,7 @@ impl fmt::Display for Op {
     }
 }
 
-/// The kind of damage in an [`Error::Corrupt`]. `docs/format.md` describes the files.
+/// The kind of damage in an [`Error::Corrupt`]. `docs/internals/format.md` describes the files.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Corruption {
     #[error("this file belongs to another log")]

@@ -3,7 +3,7 @@
 //! They accept any bytes: they never panic, and never allocate more than the size of their input.
 //! If the input was not written by this engine, they return a value that says so. If a newer build
 //! has written it, they return its format version. The byte tables are in the modules that define
-//! these types, and in `docs/format.md`.
+//! these types, and in `docs/internals/format.md`.
 
 pub use crate::bytes::{SECTOR, Sector, VERSION};
 pub use crate::commit_hint::CommitHint;

@@ -5,7 +5,7 @@
 //! wait for. [`threads::Threads`] writes the batches, with one sync for all callers that wait.
 //!
 //! Where to begin: `docs/embed.md` shows with examples how to use the log under your own Raft;
-//! [`node`] is a replica with the Raft of this crate; `docs/format.md` describes the bytes of
+//! [`node`] is a replica with the Raft of this crate; `docs/internals/format.md` describes the bytes of
 //! each file and the order of file operations.
 //!
 //! # What is durable when

@@ -3,7 +3,7 @@
 //!
 //! `rule!(OneVoteATerm)` guards the code that enforces that rule. It is a constant `true` unless
 //! the feature `mutants` is on; then one rule at a time can be broken, on one thread. The buggy
-//! alternative is usually next to it, or in `planted.rs`. `docs/format.md` explains the files.
+//! alternative is usually next to it, or in `planted.rs`. `docs/internals/format.md` explains the files.
 
 mod names;
 

@@ -1,6 +1,6 @@
 //! Feeds arbitrary and damaged bytes to the decoders, the inspector and `Store::open`. They must
 //! terminate, not panic, and not allocate much more than their input. `dev/fuzz` has the
-//! long-running version. For the byte offsets see `docs/format.md`; `seal` repairs a header's checksum.
+//! long-running version. For the byte offsets see `docs/internals/format.md`; `seal` repairs a header's checksum.
 //!
 //! A segment begins with a header sector, whose bytes 40..48 are the *nonce* that seeds its
 //! records' CRCs. A record's 40-byte header has the length at 0..4, and its own CRC at 6..8.

@@ -2,7 +2,7 @@
 //!
 //! [`LogStore`] is OpenRaft's `RaftLogStorage`. [`StateMachine`] is its `RaftStateMachine`, around
 //! a [`Machine`] that you write. Each has a directory of its own, in the engine's format
-//! (`docs/format.md`), with the engine's promises for crashes.
+//! (`docs/internals/format.md`), with the engine's promises for crashes.
 //!
 //! **Damage** makes an open or a read fail, also in the last record of the log. Remove such a member
 //! from the cluster, and add it again under a new ID: OpenRaft would let it vote on an empty

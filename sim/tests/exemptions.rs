@@ -1,4 +1,4 @@
-//! Tests the rows of "Where a check stands down" in `docs/fault-model.md` that need a whole world.
+//! Tests the rows of "Where a check stands down" in `docs/internals/fault-model.md` that need a whole world.
 
 use afterimage_sim::__private::{Plan, Runner, StoredPlan};
 use afterimage_sim::mutants::find;

@@ -45,10 +45,10 @@ fn survives_every_crash(plan_of: fn(&NamedPlan) -> Option<Plan>) {
         assert!(counts.states > counts.recoveries);
     }
     // The documentation quotes these totals, and must stay up to date.
-    let page = include_str!("../../docs/explore-engine.md").replace(',', "");
+    let page = include_str!("../../docs/internals/explore-engine.md").replace(',', "");
     let row = totals.map(|sum| sum.to_string()).join(" | ");
     assert!(
         page.contains(&row),
-        "docs/explore-engine.md has other sums than {row}"
+        "docs/internals/explore-engine.md has other sums than {row}"
     );
 }

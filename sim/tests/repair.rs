@@ -156,7 +156,7 @@ fn two_wiped_members_of_three_do_not_found_the_cluster_again() {
     );
 }
 
-/// The limit that `docs/repair.md` states.
+/// The limit that `docs/internals/repair.md` states.
 #[test]
 fn a_rollback_that_no_peer_in_reach_remembers_is_outside_the_fault_model() {
     let plan = "plan 2\nscenario repair\ncluster duration_ms=5000\n\

@@ -1,4 +1,4 @@
-//! Adds the programs' logs, packets and history to the simulator's JSON document (`docs/events.md`).
+//! Adds the programs' logs, packets and history to the simulator's JSON document (`docs/internals/events.md`).
 
 use afterimage_history::Done;
 use serde_json::{Value, json};

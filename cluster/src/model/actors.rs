@@ -50,7 +50,7 @@ impl Actors {
         })
     }
 
-    /// Adds the fields that `docs/events.md` describes.
+    /// Adds the fields that `docs/internals/events.md` describes.
     pub fn describe(&self, event: &mut Value) {
         event["process"] = json!(self.process);
         if let Some(GuestRole::Node(number)) = self.told {

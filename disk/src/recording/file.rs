@@ -1,4 +1,4 @@
-//! The file format of a `Recording`, as `docs/recording.md` describes it.
+//! The file format of a `Recording`, as `docs/internals/recording.md` describes it.
 
 use std::collections::BTreeMap;
 use std::fs::File;

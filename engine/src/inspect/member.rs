@@ -1,4 +1,4 @@
-//! The directory of a cluster's member that repairs itself (`docs/repair.md`).
+//! The directory of a cluster's member that repairs itself (`docs/internals/repair.md`).
 
 use super::{Inspector, MemberStart};
 use crate::bytes::is_sealed;

@@ -1,5 +1,5 @@
 //! Checks a store's directory without changing it, for `afterimage log verify` and before a repair.
-//! `chain.rs` checks the log's records; all else is here. Offsets are those of `docs/format.md`.
+//! `chain.rs` checks the log's records; all else is here. Offsets are those of `docs/internals/format.md`.
 //!
 //! A segment (log file) is *live* if it is part of the log, and *dead* if a snapshot discarded it.
 //! A problem `Refuses` if the store does not open, and `FailsOnRead` if only a later read fails.

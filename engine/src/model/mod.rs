@@ -1,5 +1,5 @@
 //! A model checker for the real [`Raft`](crate::raft::Raft) and the real repair protocol. Only
-//! their surroundings are modelled. `docs/model-checking.md` says what is bounded and abstracted.
+//! their surroundings are modelled. `docs/internals/model-checking.md` says what is bounded and abstracted.
 //!
 //! | what | where |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! The searches. `docs/model-checking.md` explains their steps and faults.
+//! The searches. `docs/internals/model-checking.md` explains their steps and faults.
 
 use super::bounds::{Bounds, THREE};
 use super::damage::Damage;
@@ -321,7 +321,7 @@ pub(super) const DAMAGED_FORK: Bounds = Bounds {
 };
 
 /// Only the first entry of a term, in a file that was set aside, still has its nonce. Nothing has it if
-/// that entry is lost together with the file `member`, which `docs/repair.md` states as a limit.
+/// that entry is lost together with the file `member`, which `docs/internals/repair.md` states as a limit.
 pub(super) const NONCE_ASIDE: Bounds = Bounds {
     steps: 3,
     more_steps: 0,

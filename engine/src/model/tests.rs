@@ -170,7 +170,7 @@ mod seeded {
     #[test]
     fn the_documentation_shows_a_real_counterexample() {
         let found = find(Rule::PromisesNameTheirTerm.broken(), ROLLBACK_OVER_TAIL);
-        let page = include_str!("../../../docs/model-checking.md");
+        let page = include_str!("../../../docs/internals/model-checking.md");
         assert!(
             page.contains(&format!("```text\n{found}\n```")),
             "\n{found}"

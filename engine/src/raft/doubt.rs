@@ -1,4 +1,4 @@
-//! The rules for a member that may have forgotten what it promised (`docs/repair.md`).
+//! The rules for a member that may have forgotten what it promised (`docs/internals/repair.md`).
 //!
 //! Raft is safe because a voter refuses each candidate whose log ends before its own. So a member
 //! that may have lost entries judges candidates, itself included, by an upper bound of where its log

@@ -1,5 +1,5 @@
 //! A member whose disk is damaged, wiped or rolled back repairs itself from its peers.
-//! `docs/repair.md` has the protocol and why it is safe.
+//! `docs/internals/repair.md` has the protocol and why it is safe.
 //!
 //! | step | where |
 //! |---|---|

@@ -1,6 +1,6 @@
 //! Tests how `Store::open` treats missing and damaged files, in real directories prepared by hand.
 //! An open that refuses must name the file and the offset, and change nothing. (The simulator tests
-//! the states that crashes leave.) `docs/format.md` has the file layouts.
+//! the states that crashes leave.) `docs/internals/format.md` has the file layouts.
 
 #![allow(clippy::disallowed_methods, reason = "tests")]
 

@@ -1,4 +1,4 @@
-//! The runs of a campaign that are outside the fault model (`docs/fault-model.md`). They have a
+//! The runs of a campaign that are outside the fault model (`docs/internals/fault-model.md`). They have a
 //! violation that no protocol could have prevented, so they neither pass nor fail.
 
 use std::path::Path;
@@ -16,7 +16,7 @@ use crate::json::Number;
 pub const MEANING: &str = "\
 A few runs outside the fault model are normal. The campaign destroys data on
 purpose, and in those runs no member could notice that. No protocol survives
-it, so they neither pass nor fail. See docs/fault-model.md.";
+it, so they neither pass nor fail. See docs/internals/fault-model.md.";
 
 /// One such run, as the JSON report has it.
 #[derive(Debug, Serialize, Deserialize)]

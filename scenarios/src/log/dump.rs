@@ -1,5 +1,5 @@
 //! `afterimage log dump`: prints the contents of a store's directory: the two slots of the hard
-//! state, the snapshot and its chunks, the segments and their records (see `docs/format.md`).
+//! state, the snapshot and its chunks, the segments and their records (see `docs/internals/format.md`).
 
 use std::io::Write;
 

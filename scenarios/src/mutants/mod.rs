@@ -116,7 +116,7 @@ struct JsonReport {
 #[derive(Default, Serialize)]
 struct MutantReport {
     name: &'static str,
-    /// Its numbers in the list of `docs/mutants.md`.
+    /// Its numbers in the list of `docs/internals/mutants.md`.
     rows: &'static [u8],
     source: &'static str,
     caught: bool,

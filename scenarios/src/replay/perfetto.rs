@@ -16,7 +16,7 @@ const OTHERS: u64 = 2;
 const DISK: u64 = 3;
 const MESSAGES: u64 = 4;
 
-/// `document` has the form that `docs/events.md` describes. In an event, `k` is its kind, `t` its
+/// `document` has the form that `docs/internals/events.md` describes. In an event, `k` is its kind, `t` its
 /// time, `n` its node, `c` its client and `x` its text.
 pub fn trace(document: &Value) -> String {
     let (run, events) = (&document["run"], document["events"].as_array());

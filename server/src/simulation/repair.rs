@@ -245,7 +245,7 @@ fn scatter(world: &World) {
     world.monitor.count(Seen::DamageScattered);
 }
 
-/// The file, the bytes and the index of each record, by `docs/format.md`.
+/// The file, the bytes and the index of each record, by `docs/internals/format.md`.
 fn records(disk: &NodeDisk) -> Vec<(String, Range<u64>, u64)> {
     let mut records = Vec::new();
     for (path, bytes) in disk.durable_files() {

@@ -1,5 +1,5 @@
 //! Waits for the end of a server's threads. If they have met damage, it closes the node and opens it
-//! again, which sets the damage aside (`docs/repair.md`). Connections and queued calls stay. It does
+//! again, which sets the damage aside (`docs/internals/repair.md`). Connections and queued calls stay. It does
 //! the same for a joiner that has learned that it is a founder, for a correction, and for a state that
 //! was outvoted.
 

@@ -1,4 +1,4 @@
-//! Tests the rows of "Where a check stands down" in `docs/fault-model.md`. Each test has a run that the
+//! Tests the rows of "Where a check stands down" in `docs/internals/fault-model.md`. Each test has a run that the
 //! exemption excuses, and a violation just outside it. The rows that need a whole world are tested in
 //! `tests/exemptions.rs`.
 

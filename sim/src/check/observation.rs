@@ -45,7 +45,7 @@ pub(crate) enum Fact<'a> {
     Replies((u64, u64), &'a Reply),
 }
 
-/// A change of what the checkers demand, after a loss that `docs/fault-model.md` permits.
+/// A change of what the checkers demand, after a loss that `docs/internals/fault-model.md` permits.
 #[derive(Clone, Copy)]
 pub(crate) enum Exemption<'a> {
     /// The member has lost data. Its store is checked from these contents on.

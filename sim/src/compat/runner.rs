@@ -317,7 +317,7 @@ impl Explained {
         self.current().text()
     }
 
-    /// The document that `docs/events.md` describes.
+    /// The document that `docs/internals/events.md` describes.
     pub fn document(&self) -> Value {
         self.current().document()
     }

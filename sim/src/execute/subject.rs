@@ -41,7 +41,7 @@ pub trait ExternalSubject: Any + Debug + Send + Sync + RefUnwindSafe {
     fn repeating_failure(&self, runner: &Runner) -> Runner;
     /// `None` if the run has not failed, or has no trace.
     fn explain(&self, runner: &Runner, failed: &Outcome) -> Option<Account>;
-    /// Adds to the two parts of the document that `docs/events.md` describes.
+    /// Adds to the two parts of the document that `docs/internals/events.md` describes.
     fn complete_document(
         &self,
         outcome: &Outcome,

@@ -1,4 +1,4 @@
-//! Turns a simulated run's events into JSON for the HTML report. `docs/events.md` has the fields.
+//! Turns a simulated run's events into JSON for the HTML report. `docs/internals/events.md` has the fields.
 
 use std::collections::{BTreeMap, BTreeSet};
 

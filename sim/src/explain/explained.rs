@@ -190,7 +190,7 @@ impl Explained {
         lines
     }
 
-    /// The document that `docs/events.md` describes.
+    /// The document that `docs/internals/events.md` describes.
     pub fn document(&self) -> Value {
         let mutant = self.runner.mutant;
         let nothing = Default::default();

@@ -1,5 +1,5 @@
 //! Finds the time spans of a run's partitions and slow disks. The run's HTML report draws each as a
-//! band over the affected nodes. `docs/events.md` describes their JSON under `spans`.
+//! band over the affected nodes. `docs/internals/events.md` describes their JSON under `spans`.
 
 use serde_json::{Value, json};
 

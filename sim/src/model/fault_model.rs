@@ -1,5 +1,5 @@
 //! The two ends of a run at which the faults were more than any protocol can bear.
-//! `docs/fault-model.md` defines them.
+//! `docs/internals/fault-model.md` defines them.
 //!
 //! A report also counts both among its `faults`, under the names here.
 

@@ -1,5 +1,5 @@
 //! Checks availability while the faults last: a healthy majority keeps serving, whatever
-//! the other members suffer. `docs/availability.md` states the rule for users.
+//! the other members suffer. `docs/internals/availability.md` states the rule for users.
 //!
 //! - `health`: who is up, able to write and linked, and since when.
 //! - `calls`: with a healthy majority, each call completes.

@@ -1,4 +1,4 @@
-//! Finds the intact records on a member's disk, by `docs/format.md`. It shares no code with the
+//! Finds the intact records on a member's disk, by `docs/internals/format.md`. It shares no code with the
 //! engine's repair, which the checkers judge by it.
 
 use std::ops::Range;

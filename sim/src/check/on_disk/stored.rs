@@ -1,4 +1,4 @@
-//! Reads the snapshot, the hard state and the commit hint from a copy of a disk, by `docs/format.md`
+//! Reads the snapshot, the hard state and the commit hint from a copy of a disk, by `docs/internals/format.md`
 //! and without the engine's code.
 
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Checks members that repair themselves. `docs/repair.md`
+//! Checks members that repair themselves. `docs/internals/repair.md`
 //! states the guarantees. `protocol/repair.rs` supplies what only the simulator knows: what it has
 //! destroyed, and each member's [`Doubt`].
 //!

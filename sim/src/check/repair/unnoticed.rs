@@ -1,5 +1,5 @@
 //! Losses that a member's disk can't show, and whether a violation that follows from one is outside
-//! the fault model (`docs/fault-model.md`). All of it is decided from what the member really voted
+//! the fault model (`docs/internals/fault-model.md`). All of it is decided from what the member really voted
 //! for and acknowledged, and from what reached its peers.
 
 use std::collections::BTreeSet;

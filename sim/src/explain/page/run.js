@@ -1,5 +1,5 @@
 // The page of a simulated run: its story, a picture with a lane for each node and client, the logs
-// and disks, and all events. `docs/events.md` describes the data.
+// and disks, and all events. `docs/internals/events.md` describes the data.
 // Order: model, time, drawing, pointing, disk, list, header, keys.
 
 const ms = (t) => (t / 1000).toFixed(3);

@@ -5,7 +5,7 @@
 #[derive(Debug, Clone, Copy)]
 pub struct Impossible {
     pub name: &'static str,
-    /// Its numbers in the list of `docs/mutants.md`, if it is in there.
+    /// Its numbers in the list of `docs/internals/mutants.md`, if it is in there.
     pub rows: &'static [u8],
     pub source: &'static str,
     pub what: &'static str,
@@ -39,7 +39,7 @@ pub(super) const IMPOSSIBLE: &[Impossible] = &[
               entry, so whichever of the two a crash leaves alone is complete without the other",
     },
     // An install that discards the log marks the old segments *dead*, by a number in its snapshot.
-    // Each later save repeats that number. `docs/mutants.md` has the argument step by step.
+    // Each later save repeats that number. `docs/internals/mutants.md` has the argument step by step.
     Impossible {
         name: "save-forgets-generation",
         rows: &[],

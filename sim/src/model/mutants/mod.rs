@@ -1,5 +1,5 @@
 //! Mutants: known bugs of real systems, which are planted in the engine on request to prove that
-//! the tests find them. `docs/mutants.md` lists the bugs of real systems that they stand for.
+//! the tests find them. `docs/internals/mutants.md` lists the bugs of real systems that they stand for.
 //!
 //! Where possible, a bug is planted by a wrapper around the filesystem ([`wrap`]). For most others,
 //! one of the engine's `rule!` checks is switched off ([`MutantInfo::broken`]).
@@ -24,7 +24,7 @@ use crate::model::protocol;
 #[derive(Debug, Clone, Copy)]
 pub struct MutantInfo {
     pub name: &'static str,
-    /// Its numbers in the list of `docs/mutants.md`, if it is in there.
+    /// Its numbers in the list of `docs/internals/mutants.md`, if it is in there.
     pub rows: &'static [u8],
     /// The system and the issue in which the bug was found.
     pub source: &'static str,
@@ -168,7 +168,7 @@ mod tests {
 
     use super::*;
 
-    /// The number of rows in the list of `docs/mutants.md`.
+    /// The number of rows in the list of `docs/internals/mutants.md`.
     const ROWS: u8 = 41;
 
     fn names() -> Vec<&'static str> {
@@ -209,7 +209,7 @@ mod tests {
 
     #[test]
     fn the_page_agrees_with_the_catalogue() {
-        let page = include_str!("../../../../docs/mutants.md");
+        let page = include_str!("../../../../docs/internals/mutants.md");
         for bug in impossible() {
             let name = bug.name;
             assert!(page.contains(&format!("`{name}`")), "{name} is missing");

@@ -1,4 +1,4 @@
-//! Compares the tables of `docs/faults.md` and `docs/engine-plans.md` with the parser: neither side
+//! Compares the tables of `docs/faults.md` and `docs/internals/engine-plans.md` with the parser: neither side
 //! may have a key, a default, a range, a step or a value that the other lacks.
 
 use std::collections::BTreeSet;
@@ -15,7 +15,7 @@ use crate::model::plan::{Cluster, Disk, HostSetup, Limits, Net, NodeSetup, Workl
 const PAGES: &str = concat!(
     include_str!("../../../../../docs/faults.md"),
     "\n",
-    include_str!("../../../../../docs/engine-plans.md"),
+    include_str!("../../../../../docs/internals/engine-plans.md"),
 );
 
 /// Returns what is allowed, if the text is not.
