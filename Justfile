@@ -131,11 +131,11 @@ campaign *args:
 schedulers *args:
     .ci/schedulers {{args}}
 
-# The engine against bare loops and other logs: see docs/performance.md.
+# The engine against bare loops and other logs: see dev/bench/README.md.
 bench *args:
     cd dev/bench && cargo run --release -- {{args}}
 
-# Three nodes of the server beside etcd and OpenRaft: see docs/performance.md. Needs etcd.
+# Three nodes of the server beside etcd and OpenRaft: see dev/bench/README.md. Needs etcd.
 bench-cluster *args:
     cd dev/bench/cluster && cargo build --release && cargo run --release -- {{args}}
 

@@ -1,5 +1,5 @@
 //! Pins the exact file operations of an append, a *roll* (the change to a new segment file), a
-//! truncation and so on. `docs/performance.md` cites their numbers of syncs.
+//! truncation and so on. `dev/bench/README.md` cites their numbers of syncs.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};

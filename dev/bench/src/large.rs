@@ -1,4 +1,4 @@
-//! The benchmarks W4 and W6 of `docs/performance.md`: appending a large log of 1 KiB entries, and
+//! The benchmarks W4 and W6 of `dev/bench/README.md`: appending a large log of 1 KiB entries, and
 //! reading it from a warm page cache. `ours` is the engine; `raw_segbuf` is the bare baseline.
 
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! Benchmarks the engine against plain write-and-sync loops and against other log libraries. The
 //! contestants take turns within each round, so that they see the same machine load.
 //!
-//! `just bench --help` lists the options. `docs/performance.md` describes the method and the
+//! `just bench --help` lists the options. `dev/bench/README.md` describes the method and the
 //! workloads.
 
 #![allow(

@@ -1,4 +1,4 @@
-//! Two benchmarks on a large log. `run` (W5 in `docs/performance.md`) times an open in a child
+//! Two benchmarks on a large log. `run` (W5 in `dev/bench/README.md`) times an open in a child
 //! process. `verify` compares `Inspector::verify` with a plain checksum of the same files.
 
 use std::fs::File;

@@ -1,4 +1,4 @@
-//! Workload W7 of `docs/performance.md`: replacing the last 1,000 entries, and purging half of the
+//! Workload W7 of `dev/bench/README.md`: replacing the last 1,000 entries, and purging half of the
 //! log during appends. "ours" is the engine; "raw" is a baseline of bare file operations.
 
 use std::fs::File;

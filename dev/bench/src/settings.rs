@@ -11,7 +11,7 @@ pub struct Settings {
     /// Where the logs go: on the disk to measure, since a tmpfs syncs nothing
     #[arg(long, default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target"))]
     pub dir: PathBuf,
-    /// The workloads; docs/performance.md describes them
+    /// The workloads; dev/bench/README.md describes them
     #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = WORKLOADS,
           default_values = &WORKLOADS[..9])]
     pub only: Vec<String>,

@@ -1,4 +1,4 @@
-//! The benchmarks W1 to W3 of `docs/performance.md`: each writer appends entries of 256 B, and
+//! The benchmarks W1 to W3 of `dev/bench/README.md`: each writer appends entries of 256 B, and
 //! waits until they are durable. Our engine is compared with other logs and bare loops (`raw_*`).
 
 use std::path::Path;

@@ -24,7 +24,7 @@ const BLOCK: usize = 4 << 10;
 /// The operating system's filesystem. Relative paths begin in the process's working directory.
 ///
 /// An append into zero-filled space ([`File::write_through`]) is one direct and synchronous write
-/// (`O_DIRECT`, `O_DSYNC`) instead of a write and a sync. That is faster (`docs/performance.md`
+/// (`O_DIRECT`, `O_DSYNC`) instead of a write and a sync. That is faster (`dev/bench/README.md`
 /// has figures). Everything else goes through the page cache, and so do such appends if the
 /// filesystem does not support direct writes. Data that was written directly is not in the page
 /// cache. So if it is read again soon, and not from the store's own cache, it is read from the

@@ -1,7 +1,7 @@
 //! Benchmarks three nodes of `afterimage-server` beside etcd and OpenRaft, on loopback, with every
 //! write synced. The systems take turns within each round, so that they see the same machine load.
 //!
-//! `just bench-cluster --help` lists the options. `docs/performance.md` describes the method.
+//! `just bench-cluster --help` lists the options. `dev/bench/README.md` describes the method.
 
 #![allow(
     clippy::disallowed_methods,
