@@ -159,7 +159,7 @@ include:
 dist:
     python/dist
 
-# What the user docs of the last release show, against today's code: see docs/compatibility.md.
+# What the user docs of the last release show, against today's code: see docs/install.md.
 released:
     cargo sim --version
     PATH="$PWD/target/debug:$PATH" .ci/released commands

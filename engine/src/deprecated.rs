@@ -1,4 +1,4 @@
-//! Names of an earlier release, which keep its programs compiling. See `docs/compatibility.md`.
+//! Names of an earlier release, which keep its programs compiling. See `docs/install.md`.
 
 use crate::store::{CommitHintWriter, Preallocator, Store};
 

@@ -151,13 +151,13 @@ fn commit_hashes(text: &str) -> Vec<&str> {
 
 /// The manual describes today's product, so it has no figures of older commits.
 #[test]
-fn only_the_page_on_compatibility_names_commits() {
+fn only_the_page_of_releases_names_commits() {
     let sample = "At 0c2eed42: `ccdee6f`, not elle@ccdee6f, defaced, 3000003 or 0x1b59abc.";
     assert_eq!(commit_hashes(sample), ["0c2eed42", "ccdee6f"]);
 
     let mut named = Vec::new();
     for page in pages(&root()) {
-        if page.ends_with("docs/compatibility.md") {
+        if page.ends_with("docs/internals/releases.md") {
             continue;
         }
         let text = fs::read_to_string(&page).expect("a text");

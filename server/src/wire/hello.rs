@@ -51,6 +51,6 @@ pub fn too_old(version: u8) -> String {
     format!(
         "one side speaks version {version} of the wire format, and the other only {VERSION}. Upgrade \
          the older servers and clients to release 0.1.5 first, one at a time, or stop all servers and \
-         start them on the newer release (docs/upgrading.md#the-server)"
+         start them on the newer release (docs/operating.md#upgrade)"
     )
 }

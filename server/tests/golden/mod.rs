@@ -1,4 +1,4 @@
-//! Tests against the files of each release, which docs/compatibility.md lists. Never change them to
+//! Tests against the files of each release, which docs/internals/releases.md lists. Never change them to
 //! make a test pass. The tests use only the public API and sockets, so they run on any version.
 #![allow(clippy::disallowed_methods, reason = "a test's own files are real")]
 
