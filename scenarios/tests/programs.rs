@@ -328,7 +328,7 @@ fn kill_replaces_braces_with_the_directory() {
 fn commands_print_what_the_tutorial_shows() {
     require!(recorder());
     require!(afterimage_prerequisites::program("python3"));
-    let text = include_str!("../../docs/tutorial.md");
+    let text = include_str!("../../docs/program-tutorial.md");
     let shell = Shell::new();
     let blocks = text.split("```").skip(1).step_by(2);
     let mut commands = 0;

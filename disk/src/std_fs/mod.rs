@@ -42,7 +42,7 @@
 //! `is_dir`, `metadata`, `read_dir` and `canonicalize` of `Path` (write
 //! `fs::exists(path)?` instead), `std::os::unix::fs::symlink`, memory maps, and other crates
 //! that open files. `afterimage-libc` brings all but links and maps to the simulated disk
-//! (`docs/libc.md`). Or record the store while it runs, as a program: `docs/programs.md`.
+//! (`docs/libc.md`). Or record the store while it runs, as a program: `docs/test-options.md`.
 //!
 //! The traits [`FileExt`], [`OpenOptionsExt`] and [`DirBuilderExt`] are implemented: import
 //! them from `std::os::unix::fs`, as always.
