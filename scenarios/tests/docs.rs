@@ -283,7 +283,7 @@ fn commands_print_what_the_pages_show() {
 #[test]
 fn the_catalogue_of_faults_is_whole() {
     let shell = Shell::with_repository();
-    let pages = ["docs/faults.md", "docs/internals/engine-plans.md"].map(|page| root().join(page));
+    let pages = ["docs/plans.md", "docs/internals/engine-plans.md"].map(|page| root().join(page));
     let plans = Vec::from_iter(pages.iter().flat_map(|page| blocks(page)));
     assert!(plans.len() > 1, "{plans:?}");
     for plan in plans {

@@ -334,7 +334,7 @@ impl Campaign {
 
     /// Runs a single plan instead, for example the smallest one of an earlier failure. It fails
     /// as vacuous if it has faults and none of them happens. A hand-written plan does so if one of
-    /// its steps has no effect (see `docs/faults.md`).
+    /// its steps has no effect (see `docs/plans.md`).
     ///
     /// # Panics
     ///

@@ -1,5 +1,5 @@
 //! `afterimage check --model list-append`: reports whether transactions keep an isolation level. The
-//! format and the anomalies are in `docs/transactions.md`.
+//! format and the anomalies are in `docs/histories.md`.
 
 use std::io::Write;
 

@@ -1,4 +1,4 @@
-//! Follows `docs/real-clusters.md`, on a real Redis.
+//! Follows `docs/cluster-tutorial.md`, on a real Redis.
 
 use std::fs;
 
@@ -17,7 +17,7 @@ fn the_tutorial_prints_what_it_shows() {
         .success();
     require!(has_library.then_some(()).ok_or("python3-redis is missing"));
     let read = |path: &str| fs::read_to_string(root().join(path)).unwrap();
-    let page = read("docs/real-clusters.md");
+    let page = read("docs/cluster-tutorial.md");
     for path in [
         "examples/redis/redis.toml",
         "examples/redis/adapter.py",

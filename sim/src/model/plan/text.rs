@@ -1,5 +1,5 @@
 //! `Display` and `FromStr` for plans, one item per line. A step is `s<id> [@<time>] <action> ..`;
-//! `docs/faults.md` explains the actions. `#` begins a comment.
+//! `docs/plans.md` explains the actions. `#` begins a comment.
 //!
 //! ```text
 //! plan 4                                   # the version of this form

@@ -1,4 +1,4 @@
-//! Compares the tables of `docs/faults.md` and `docs/internals/engine-plans.md` with the parser: neither side
+//! Compares the tables of `docs/plans.md` and `docs/internals/engine-plans.md` with the parser: neither side
 //! may have a key, a default, a range, a step or a value that the other lacks.
 
 use std::collections::BTreeSet;
@@ -13,7 +13,7 @@ use crate::model::plan::words::{HOUR_MS, Word};
 use crate::model::plan::{Cluster, Disk, HostSetup, Limits, Net, NodeSetup, Workload};
 
 const PAGES: &str = concat!(
-    include_str!("../../../../../docs/faults.md"),
+    include_str!("../../../../../docs/plans.md"),
     "\n",
     include_str!("../../../../../docs/internals/engine-plans.md"),
 );
