@@ -62,7 +62,7 @@ fn the_example_of_the_readme() {
         .assert();
 }
 
-/// The example of its `docs/explore.md`, word for word, with the store that it leaves to the reader.
+/// The example of its page `explore.md`, word for word, with the store that it leaves to the reader.
 #[allow(unused_mut)]
 mod the_example_of_the_manual {
     use super::MyStore;
