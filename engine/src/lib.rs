@@ -4,7 +4,7 @@
 //! [`store::Store`] is opened in it. Submitting a batch returns a *ticket*, a sequence number to
 //! wait for. [`threads::Threads`] writes the batches, with one sync for all callers that wait.
 //!
-//! Where to begin: `docs/embed.md` shows with examples how to use the log under your own Raft;
+//! Where to begin: `docs/raft-log.md` shows with examples how to use the log under your own Raft;
 //! [`node`] is a replica with the Raft of this crate; `docs/internals/format.md` describes the bytes of
 //! each file and the order of file operations.
 //!

@@ -1,4 +1,4 @@
-//! Runs tikv's raft-rs in the simulated cluster, as an example of a `Member` (`docs/cluster.md`).
+//! Runs tikv's raft-rs in the simulated cluster, as an example of a `Member` (`docs/protocol.md`).
 //! The simulator provides `Journal`, an append-only file, and `Service`, the state machine that its
 //! clients use. To test your own state machine, put it in place of `Service`.
 

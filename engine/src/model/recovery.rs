@@ -1,4 +1,4 @@
-//! The guarantees of `docs/loss.md`: if one of them applies to a state, a continuation without
+//! The guarantees of `docs/raft-server.md`: if one of them applies to a state, a continuation without
 //! faults repairs all members and commits a new entry on each.
 
 use super::Group;

@@ -41,7 +41,7 @@
 //!
 //! A second history thus needs the loss of the receipt and of every founder's directory, or a founder's
 //! rollback to its blank directory. The first leaves nothing that could tell the call from a first one.
-//! The second is a silent rollback, which only a witness can show (`docs/loss.md`). A mark would not help,
+//! The second is a silent rollback, which only a witness can show (`docs/raft-server.md`). A mark would not help,
 //! because the copy keeps its ticket. So `Inspector::mark_restored` refuses a copy without entries.
 //! `model.rs` checks these rules in every short schedule.
 

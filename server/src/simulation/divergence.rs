@@ -179,7 +179,7 @@ fn check_kept_copy(world: &World, id: NodeId) {
     );
 }
 
-/// Follows "Deciding a dispute" in `docs/alarms.md`. Returns whether all its steps have succeeded.
+/// Follows "Deciding a dispute" in `docs/operating.md`. Returns whether all its steps have succeeded.
 async fn decide(world: &World, all: &[(Status, Option<bool>)]) -> bool {
     let mut losers = Vec::from_iter(all.iter().filter(|it| it.1 == Some(true)).map(|it| it.0.id));
     let seen_by_leader = all.iter().flat_map(|(status, _)| &status.members);

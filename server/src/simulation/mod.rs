@@ -1,5 +1,5 @@
 //! Tests your state machine on the real server, under simulated faults. It needs `--cfg madsim`.
-//! `docs/simulate.md` lists what it finds.
+//! `docs/raft-tutorial.md` lists what it finds.
 
 // A run (`run`) starts 3 or 5 servers and a spare one (`world`), with finite `resources`. Clients
 // (`workload`, `load`, `overload`, `probes`) and an `operator` use them while faults strike (`nemesis`). Every

@@ -5,7 +5,7 @@ use afterimage_server::{Client, ClientConfig, Config, NodeId, Server};
 use super::{Ports, command, example, session};
 use crate::cluster::{Chain, found_if_missing};
 
-const PAGE: &str = include_str!("../../../docs/replicate.md");
+const PAGE: &str = include_str!("../../../docs/raft-tutorial.md");
 
 /// The lines of all code blocks with this info string.
 pub fn blocks<'a>(page: &'a str, info: &str) -> Vec<&'a str> {

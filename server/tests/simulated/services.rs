@@ -231,7 +231,7 @@ fn the_tutorials_bug_is_reported_as_its_page_shows() {
         .queries(|_| "")
         .with(Test::new().shrink_time(Duration::MAX));
     let report = failure(simulation, &[]).to_string();
-    let (_, shown) = include_str!("../../../docs/replicate.md")
+    let (_, shown) = include_str!("../../../docs/raft-tutorial.md")
         .split_once("```text\n")
         .unwrap();
     let mut rest = &*report;

@@ -1,4 +1,4 @@
-//! The register of Attiya, Bar-Noy and Dolev, written against `docs/cluster.md`. It has no leader,
+//! The register of Attiya, Bar-Noy and Dolev, written against `docs/protocol.md`. It has no leader,
 //! its own state machine, and its own files, which it writes as with `std::fs`.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! A small Multi-Paxos, written against `docs/cluster.md`. It shows no log to the checkers of Raft.
+//! A small Multi-Paxos, written against `docs/protocol.md`. It shows no log to the checkers of Raft.
 
 use std::collections::{BTreeMap, BTreeSet};
 
