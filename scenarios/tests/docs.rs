@@ -279,6 +279,50 @@ fn commands_print_what_the_pages_show() {
     assert!(commands > 5, "{commands} commands");
 }
 
+/// The table's rows for the commands that the help of `parent` lists, and for their subcommands.
+/// `parent` is empty, or ends with a space.
+fn command_rows(shell: &Shell, parent: &str) -> Vec<String> {
+    let help = shell.text(&format!("{parent}--help"), 0);
+    let mut unwrapped = String::new();
+    for line in help.lines() {
+        if line.starts_with("   ") {
+            unwrapped.push(' ');
+            unwrapped.push_str(line.trim_start());
+        } else {
+            unwrapped.push('\n');
+            unwrapped.push_str(line);
+        }
+    }
+    let mut rows = Vec::new();
+    for line in unwrapped.lines() {
+        let Some((name, purpose)) = line.strip_prefix("  ").and_then(|row| row.split_once("  "))
+        else {
+            continue;
+        };
+        // An option begins with a dash, and an example has only one column.
+        let is_name = name.starts_with(|c: char| c.is_ascii_lowercase())
+            && name.chars().all(|c| c.is_ascii_lowercase() || c == '-');
+        if is_name && name != "help" {
+            rows.push(format!("| `{parent}{name}` | {} |", purpose.trim()));
+            rows.extend(command_rows(shell, &format!("{parent}{name} ")));
+        }
+    }
+    rows
+}
+
+#[test]
+fn the_reference_has_each_command_of_the_help() {
+    let rows = command_rows(&Shell::new(), "");
+    assert!(rows.len() > 20, "{rows:#?}");
+
+    let page = fs::read_to_string(root().join("docs/commands.md")).expect("the reference");
+    let (_, table) = page
+        .split_once("| Command | Purpose |\n| --- | --- |\n")
+        .expect("the table of commands");
+    let listed = Vec::from_iter(table.lines().take_while(|line| line.starts_with('|')));
+    assert_eq!(listed, rows, "run `just renew --tables`");
+}
+
 /// The example plans of the manual pass, and it mentions every kind of step.
 #[test]
 fn the_catalogue_of_faults_is_whole() {
