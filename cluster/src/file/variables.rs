@@ -8,6 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
 
+use percent_encoding::percent_decode_str;
+
 use super::interpolation::{Definitions, Variables, read_text, reference};
 
 /// A shorter value, such as `1` or `true`, would match unrelated text.
@@ -115,17 +117,17 @@ impl VariableSources {
 
 impl VariableValues {
     fn add(&mut self, name: &str, value: String) {
-        let in_capitals = name.to_uppercase();
-        let is_secret = SECRET_WORDS.iter().any(|word| in_capitals.contains(word));
-        let chars_min = if is_secret && value.lines().count() == 1 {
+        let chars_min = if is_secret(name) && value.lines().count() == 1 {
             SECRET_CHARS_MIN
         } else {
             MASKED_CHARS_MIN
         };
         let lines = value.lines().map(str::trim);
-        let masked = lines.filter(|line| line.chars().count() >= chars_min);
-        for line in masked {
-            let spellings = json_spellings(line).into_iter();
+        let lines = lines.filter(|line| line.chars().count() >= chars_min);
+        let parts = secret_parts(&value).into_iter();
+        let parts = parts.filter(|part| part.chars().count() >= SECRET_CHARS_MIN);
+        for text in lines.map(str::to_owned).chain(parts) {
+            let spellings = json_spellings(&text).into_iter();
             self.masks
                 .extend(spellings.map(|spelling| (spelling, reference(name))));
         }
@@ -178,6 +180,38 @@ impl VariableValues {
         }
         Some(masked)
     }
+}
+
+fn is_secret(name: &str) -> bool {
+    let in_capitals = name.to_uppercase();
+    SECRET_WORDS.iter().any(|word| in_capitals.contains(word))
+}
+
+/// What a program takes out of a value, and then sends or prints alone: the password of a URL, also
+/// decoded, and what follows `NAME=` or `--NAME` if that name suggests a secret.
+fn secret_parts(value: &str) -> Vec<String> {
+    let mut parts = Vec::new();
+    for url in value.split("://").skip(1) {
+        let authority = url.split(['/', ' ', '\n']).next().unwrap_or_default();
+        let (credentials, _) = authority.rsplit_once('@').unwrap_or_default();
+        let (_, password) = credentials.split_once(':').unwrap_or_default();
+        parts.push(password.to_owned());
+        parts.push(
+            percent_decode_str(password)
+                .decode_utf8_lossy()
+                .into_owned(),
+        );
+    }
+    let words = value.split(|letter: char| letter.is_whitespace() || ";&?,".contains(letter));
+    let words = Vec::from_iter(words.filter(|word| !word.is_empty()));
+    let assigned = words.iter().filter_map(|word| word.split_once('='));
+    let options = words.array_windows().map(|[option, next]| (*option, *next));
+    let options = options.filter(|(option, next)| {
+        option.starts_with("--") && !option.contains('=') && !next.starts_with("--")
+    });
+    let secrets = assigned.chain(options).filter(|(name, _)| is_secret(name));
+    parts.extend(secrets.map(|(_, secret)| secret.trim_matches(['"', '\'']).to_owned()));
+    parts
 }
 
 /// The text itself, and as it is quoted in JSON: by us, by Go, which escapes HTML, and by Python, which
@@ -242,6 +276,27 @@ pub fn split_words(line: &str) -> Option<Vec<String>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_secret_within_a_value_is_masked_alone() {
+        for (value, secret, other) in [
+            ("redis://:hunter2@n1:6379", "hunter2", "6379"),
+            ("postgres://app:p%40ss@db/shop", "p@ss", "app"),
+            (
+                "jdbc:mysql://db/shop?user=app&password=hunter2",
+                "hunter2",
+                "app",
+            ),
+            ("Server=db;Pwd='hunter2';Timeout=300", "hunter2", "300"),
+            ("--requirepass hunter2 --port 6379", "hunter2", "6379"),
+            ("--no-auth --port 6379 --token=hunter2", "hunter2", "--port"),
+        ] {
+            let mut values = VariableValues::default();
+            values.add("URL", value.to_owned());
+            let text = format!("got {secret} and {other}.");
+            assert_eq!(values.mask(&text), format!("got {{$URL}} and {other}."));
+        }
+    }
 
     #[test]
     fn a_value_is_masked_where_it_is_cut() {
