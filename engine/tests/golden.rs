@@ -281,6 +281,16 @@ fn a_strict_open_refuses_a_bad_last_record_only_in_its_own_segment() {
         let last = bytes.iter().rposition(|byte| *byte != 0).unwrap();
         bytes[last - 8] ^= 1;
         fs::write(segment, bytes).unwrap();
+        let inspector = Inspector::open(Arc::new(OsReadOnly), dir.path()).unwrap();
+        let verified = inspector.verify().unwrap();
+        assert_eq!(
+            (verified.opens.is_ok(), verified.problems.len()),
+            (opens, 1),
+            "{verified:?}"
+        );
+        let repair = inspector.propose().unwrap();
+        assert!(repair.is_possible() && repair.loss.is_some(), "{repair:?}");
+        drop(inspector);
         let (host, options) = host_and_options();
         match Store::open_strict(host, dir.path(), options).run() {
             Ok((_, report)) => assert!(opens && report.ambiguous_tail, "{name}"),

@@ -26,7 +26,11 @@ impl Inspector {
     ///
     /// As [`Store::open`](crate::store::Store::open).
     pub fn contents(&self) -> Result<Contents> {
-        let (report, snapshot, segments) = run_now(survey_files(&self.dir, &self.names))?;
+        let (report, snapshot, segments) = run_now(survey_files(
+            &self.dir,
+            &self.names,
+            /* is_strict */ false,
+        ))?;
         Ok(Contents {
             report,
             snapshot,

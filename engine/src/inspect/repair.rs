@@ -325,9 +325,10 @@ fn remedy_for(problem: &Problem) -> Remedy {
             // the beginning of the state machine's history.
             Corruption::Gap { from: Index(1), .. }
             | Corruption::Committed { from: Index(1), .. } => Remedy::Impossible,
-            Corruption::DurableRecord | Corruption::BrokenChain | Corruption::Gap { .. } => {
-                Remedy::Log
-            }
+            Corruption::DurableRecord
+            | Corruption::DamagedTail
+            | Corruption::BrokenChain
+            | Corruption::Gap { .. } => Remedy::Log,
             Corruption::Committed { .. } => Remedy::RemoveHint,
             Corruption::Foreign if is_segment => Remedy::Remove("it belongs to another log"),
             // Offset 0 means a bad header. Any other offset means that two segments have the same

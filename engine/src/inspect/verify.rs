@@ -373,6 +373,13 @@ impl Inspector {
     fn check_against_open(&self, examined: &mut Examined) {
         let Err(error) = &examined.opens else { return };
         let problems = &mut examined.problems;
+        if let Error::Corrupt {
+            what: Corruption::DamagedTail,
+            ..
+        } = error
+        {
+            problems.retain(|problem| !matches!(problem.what, ProblemKind::TornTail { .. }));
+        }
         if !problems.iter().any(|p| p.effect == Effect::Refuses) {
             problems.push(self.refusal(error));
         }

@@ -115,19 +115,22 @@ async fn find(
     scan_and_decide(files, names, hard_state, notes).await
 }
 
-/// What an open of these files would report, or why it would refuse. Changes nothing.
+/// What an open of these files would report, or why it would refuse. Changes nothing. A segment that a
+/// strict store has written gets a strict open.
 pub(crate) async fn survey(dir: &Dir, names: &[String]) -> Result<Report> {
-    Ok(survey_files(dir, names).await?.0)
+    Ok(survey_files(dir, names, /* is_strict */ true).await?.0)
 }
 
 /// Also returns the snapshot, and the segments that count.
 pub(crate) async fn survey_files(
     dir: &Dir,
     names: &[String],
+    is_strict: bool,
 ) -> Result<(Report, Option<SnapshotReader>, Vec<SharedSegment>)> {
     let options = Options::default();
     let files = Pool::new(dir.clone(), options.open_files);
     let mut notes = Notes::default();
+    notes.is_strict = is_strict;
     let stored = scan::read_hard_state(dir, names, options.accept_bad_slot, &mut notes).await?;
     let Some(hard_state) = stored else {
         let report = Report {

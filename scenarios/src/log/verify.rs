@@ -194,7 +194,8 @@ fn print_verdict(out: &mut Out, dir: &Path, findings: &Findings) -> Result<(), E
     Ok(())
 }
 
-/// Prints whether the store opens, how much was read, its problems and its leftover files.
+/// Prints whether the store opens, how much was read, its problems, and the files that the log itself
+/// does not need. A server needs some of those.
 pub fn print(out: &mut Out, dir: &Path, findings: &Findings) -> Result<(), Error> {
     let verified = &findings.verified;
     print_verdict(out, dir, findings)?;
@@ -238,7 +239,7 @@ pub fn print(out: &mut Out, dir: &Path, findings: &Findings) -> Result<(), Error
         writeln!(out, "            {}", item.remedy)?;
     }
     for (name, why) in &verified.garbage {
-        writeln!(out, "  garbage   {name}: {why}")?;
+        writeln!(out, "  also      {name}: {why}")?;
     }
     Ok(())
 }
