@@ -74,7 +74,9 @@ pub mod __private {
     pub use crate::disk::preexisting::persist_entry;
     pub use crate::disk::report::{Effect, FateRow, power_cut_with_rows};
     pub use crate::disk::spoil::{Spoiled, saves_only_names};
-    pub use crate::disk::unverified::{SAVES_MAX, changed_paths, ignored_kind, kind_of};
+    pub use crate::disk::unverified::{
+        Save, changed_paths, ignored_kind, kind_of, saves_of_each_kind,
+    };
     pub use crate::explain::entries::{destination, is_within};
     pub use crate::explain::fixes::Fixes;
     pub use crate::explain::outcome::suppressed_images;

@@ -6,7 +6,7 @@ use std::os::unix::fs::{FileExt, symlink};
 use std::path::Path;
 
 use afterimage_disk::disk::{FailTrigger, FaultKind, Profile, SimFs};
-use afterimage_disk::explore::{Explore, Inconsistent};
+use afterimage_disk::explore::{Acks, Explore, Inconsistent, Outcome};
 use afterimage_libc::mount;
 use afterimage_prerequisites::require;
 use libc::*;
@@ -344,4 +344,49 @@ fn a_hole_that_a_map_punches_reaches_the_file_and_hides_no_store() {
         advise(1, MADV_DONTNEED);
         assert_eq!(firsts(), [3, 4, 0]);
     });
+}
+
+#[test]
+fn a_store_into_a_hole_on_a_full_disk_ends_the_process() {
+    let path = Path::new("/sim/blob");
+    // It ignores a sync that reports a refused store, so only the signal prevents its acknowledgement.
+    let write = |preallocates: bool, acks: &Acks<()>| -> Outcome {
+        let file = File::create_new(path)?;
+        file.set_len(PAGE as u64)?;
+        // SAFETY: it gets an open descriptor.
+        if preallocates && unsafe { fallocate(file.as_raw_fd(), 0, 0, PAGE as i64) } != 0 {
+            return Err(std::io::Error::last_os_error().into());
+        }
+        File::open("/sim")?.sync_all()?;
+        file.sync_all()?;
+        let file = File::options().read(true).write(true).open(path)?;
+        // SAFETY: the map has two pages.
+        unsafe { map(&file, RW, MAP_SHARED).write(7) };
+        if let Err(error) = file.sync_all()
+            && (error.raw_os_error() != Some(ENOSPC) || preallocates || fs::read(path)?[0] == 7)
+        {
+            return Err(error.into());
+        }
+        acks.ack(());
+        Ok(())
+    };
+    let check = |acked: &[()]| -> Outcome {
+        match fs::read(path) {
+            Ok(bytes) if bytes.first() == Some(&7) => Ok(()),
+            _ if acked.is_empty() => Ok(()),
+            _ => Err(Inconsistent::new("the blob is lost").into()),
+        }
+    };
+    let explore = Explore::new().depth(1).io_faults(true);
+    for preallocates in [false, true] {
+        let _mount = mount("/sim");
+        let plain = explore.run(|_, acks| write(preallocates, acks), |_, acked| check(acked));
+        plain.assert();
+        assert_eq!(plain.excused.with_bus_error > 0, !preallocates, "{plain}");
+        assert_eq!(plain.to_string().contains("SIGBUS"), !preallocates);
+    }
+    let scheduled = (mount("/sim").schedule_threads(explore).schedules(1))
+        .run(|_, acks| write(false, acks), |_, acked| check(acked));
+    scheduled.assert();
+    assert_ne!(scheduled.explored.excused.with_bus_error, 0);
 }

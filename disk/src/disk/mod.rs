@@ -342,6 +342,14 @@ impl SimFs {
         self.disk.state().calls
     }
 
+    /// Whether a write at this offset of a file needs a new block.
+    pub(crate) fn is_hole(&self, file: u64, offset: u64) -> bool {
+        let (state, start) = (self.disk.state(), offset / image::BLOCK * image::BLOCK);
+        let mut sectors = image::pieces(start, image::BLOCK as usize);
+        (state.inodes.get(&file))
+            .is_some_and(|file| sectors.all(|piece| file.is_hole(piece.sector)))
+    }
+
     /// An independent copy, with pending effects and cache. It shares all that neither has changed.
     /// What belongs to the process or to the plan is not copied: handles, armed faults, limits,
     /// recorded operations.

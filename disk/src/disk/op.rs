@@ -110,6 +110,19 @@ pub struct OpRecord {
     pub file: Option<u64>,
 }
 
+impl OpRecord {
+    /// The name that it has given to a file. A new directory has none: asking whether one exists only
+    /// saves its creation.
+    #[doc(hidden)]
+    pub fn new_name(&self) -> Option<&str> {
+        match self.kind {
+            _ if self.outcome != OpOutcome::Ok => None,
+            OpKind::Create => Some(&self.path),
+            _ => self.to.as_deref(),
+        }
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum OpOutcome {
     Ok,

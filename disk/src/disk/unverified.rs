@@ -5,14 +5,68 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Entry, Kind};
+use super::{Entry, Kind, SimFs};
 
-/// Only so many of the first acknowledgements are examined.
-pub const SAVES_MAX: usize = 16;
+/// So many of the first acknowledgements are examined, and so many of each kind that recurs.
+const FIRST_SAVES: usize = 16;
+const SAVES_PER_KIND: usize = 8;
+/// A kind's name has at most so many words.
+const WORDS_MAX: usize = 6;
+/// So many kinds are examined for each length of their names. With more, the last word is a key.
+const KINDS_MAX: usize = 16;
 
-/// Acknowledgements that differ only in their numbers are of one kind.
+/// An acknowledgement.
+pub struct Save<'a> {
+    pub text: &'a str,
+    /// Its [`changed_paths`] since the previous one.
+    pub paths: BTreeSet<String>,
+    /// The files at that moment.
+    pub disk: SimFs,
+}
+
+/// The text without its numbers.
 pub fn kind_of(text: &str) -> String {
     text.replace(char::is_numeric, "")
+}
+
+/// The kinds that recur, each as the indexes of its members. Nobody says where the key of a line begins, so
+/// the members of a kind share any number of their first words, apart from numbers.
+fn recurring_kinds(texts: &[&str]) -> BTreeSet<Vec<usize>> {
+    let words_of = |text: &&str| {
+        let words = text
+            .split(|letter: char| !letter.is_alphanumeric())
+            .map(kind_of);
+        Vec::from_iter(words.filter(|word| !word.is_empty()).take(WORDS_MAX))
+    };
+    let words = Vec::from_iter(texts.iter().map(words_of));
+    let of_length = |length: usize| {
+        let mut kinds: BTreeMap<&[String], Vec<usize>> = BTreeMap::new();
+        for (index, words) in words.iter().enumerate() {
+            kinds
+                .entry(&words[..length.min(words.len())])
+                .or_default()
+                .push(index);
+        }
+        let recurs = |members: &Vec<usize>| (2..texts.len()).contains(&members.len());
+        BTreeSet::from_iter(kinds.into_values().filter(recurs))
+            .into_iter()
+            .take(KINDS_MAX)
+    };
+    (1..=WORDS_MAX).flat_map(of_length).collect()
+}
+
+/// The indexes of the acknowledgements to examine. A kind may begin anywhere. Empty if there is only one.
+pub fn saves_of_each_kind(texts: &[&str]) -> Vec<usize> {
+    let kinds = recurring_kinds(texts);
+    let first = 0..if kinds.is_empty() {
+        0
+    } else {
+        texts.len().min(FIRST_SAVES)
+    };
+    let of_kinds = kinds
+        .into_iter()
+        .flat_map(|members| members.into_iter().take(SAVES_PER_KIND));
+    Vec::from_iter(BTreeSet::from_iter(of_kinds.chain(first)))
 }
 
 /// The paths that are new or different `after` a save.
@@ -24,33 +78,55 @@ pub fn changed_paths(before: &[Entry], after: &[Entry]) -> BTreeSet<String> {
     changed.map(|new| new.path.clone()).collect()
 }
 
-/// `saves` has the text of each acknowledgement with its [`changed_paths`]. `is_ignored` says whether the check
-/// accepts the files from before the save with that index. Returns the first save of a kind that is always ignored.
+/// Returns the first save of a kind that is always ignored. `accepts` says whether the check, at the save with
+/// that index, accepts these files, or for `None` those from before the save.
 pub fn ignored_kind<E>(
-    saves: &[(&str, BTreeSet<String>)],
-    mut is_ignored: impl FnMut(usize) -> Result<bool, E>,
+    saves: &[Save<'_>],
+    mut accepts: impl FnMut(usize, Option<&SimFs>) -> Result<bool, E>,
 ) -> Result<Option<usize>, E> {
-    let mut kinds: BTreeMap<String, (Vec<usize>, BTreeSet<&String>)> = BTreeMap::new();
-    for (index, (text, paths)) in saves.iter().enumerate() {
-        if !paths.is_empty() {
-            let (members, all_paths) = kinds.entry(kind_of(text)).or_default();
-            members.push(index);
-            all_paths.extend(paths);
-        }
-    }
-    'kinds: for (kind, (members, paths)) in &kinds {
-        let mut others = kinds.iter().filter(|(other, _)| *other != kind);
-        let has_own_files =
-            kinds.len() > 1 && others.all(|(_, (_, theirs))| theirs.is_disjoint(paths));
-        if members.len() < 2 || !has_own_files {
+    let changing = Vec::from_iter((0..saves.len()).filter(|save| !saves[*save].paths.is_empty()));
+    let texts = Vec::from_iter(changing.iter().map(|save| saves[*save].text));
+    'kinds: for members in recurring_kinds(&texts) {
+        let members = Vec::from_iter(members.iter().map(|member| changing[*member]));
+        let paths_of = |is_member: bool| {
+            let chosen = (changing.iter()).filter(|save| members.contains(save) == is_member);
+            BTreeSet::from_iter(chosen.flat_map(|save| &saves[*save].paths))
+        };
+        let (paths, of_others) = (paths_of(true), paths_of(false));
+        if paths.is_subset(&of_others) {
             continue;
         }
-        for index in members {
-            if !is_ignored(*index)? {
+        for save in &members {
+            if !accepts(*save, None)? {
                 continue 'kinds;
             }
         }
-        return Ok(Some(members[0]));
+        // A compaction also changes shared files and no data, but the check needs what it writes.
+        let last = members[members.len() - 1];
+        if paths.is_disjoint(&of_others)
+            || match without(&saves[last].disk, &(&paths - &of_others)) {
+                Some(files) => accepts(last, Some(&files))?,
+                None => false,
+            }
+        {
+            return Ok(Some(members[0]));
+        }
     }
     Ok(None)
+}
+
+/// A copy without the files at these paths. `None` if none of them has any bytes.
+fn without(disk: &SimFs, paths: &BTreeSet<&String>) -> Option<SimFs> {
+    let mut files = disk.entries();
+    files.retain(|entry| {
+        matches!(entry.kind, Kind::File { len: 1.., .. }) && paths.contains(&entry.path)
+    });
+    files.first()?;
+    let copy = disk.fork();
+    let process = copy.boot();
+    for file in files {
+        let unlinked = process.unlink(file.path.as_ref());
+        unlinked.expect("the file is listed, and a copy has no faults");
+    }
+    Some(copy.fork())
 }

@@ -175,6 +175,16 @@ impl SimFs {
         (self.disk.state().pending_sectors() * SECTOR) as u64
     }
 
+    /// Whether a power cut at this moment keeps or loses some changes only together.
+    #[doc(hidden)]
+    pub fn has_batch(&self) -> bool {
+        let state = self.disk.state();
+        state.has_written_back
+            && state
+                .pending_files()
+                .any(|(_, file)| file.batch().is_some())
+    }
+
     /// Whether crash states are left out because of a recording's
     /// [`Detail::WriteBack`](crate::recording::Detail::WriteBack).
     pub fn has_written_back(&self) -> bool {

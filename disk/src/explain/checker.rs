@@ -89,6 +89,12 @@ pub trait StateChecker: Sync {
         0
     }
 
+    /// Whether the crash point after this many events is left out, because the check can't tell its
+    /// states from those of an earlier one. Later crash points still lose and tear its events.
+    fn skips(&self, _events: usize) -> bool {
+        false
+    }
+
     /// Whether to go on. Asked before each check, from any thread. The first `false` ends the
     /// search.
     fn go_on(&self, _progress: &Progress) -> bool {

@@ -157,7 +157,9 @@ impl<'a> Run<'a> {
         if acknowledged.is_empty() {
             verdicts.find_setup(events, timeline, u64::MAX)?;
         }
-        let mut left = &probes(events, acknowledged, self.options)[..];
+        let mut probes = probes(events, acknowledged, self.options);
+        probes.retain(|probe| !verdicts.workers().checker().skips(probe.at()));
+        let mut left = &probes[..];
         verdicts.count(|progress| progress.pass += 1);
         while !self.is_over() && verdicts.go_on() {
             let syncs = self.syncs(timeline.profile);
@@ -190,7 +192,9 @@ impl<'a> Run<'a> {
     fn growing_passes(&mut self, walker: &mut Walker<'a>, of: &[Strategy]) -> io::Result<()> {
         let (first, mut span) = (self.options.safe_events, FIRST_EVENTS);
         loop {
-            let events = first.saturating_add(span).min(self.events.len());
+            let checker = self.verdicts.workers().checker();
+            let mut points = (first..self.events.len()).filter(|at| !checker.skips(*at));
+            let events = points.nth(span).unwrap_or(self.events.len());
             for strategy in of {
                 self.pass(walker, *strategy, events)?;
             }

@@ -128,6 +128,10 @@ impl<'a> Walker<'a> {
                 return ControlFlow::Continue(());
             }
             reached = moment.at;
+            if verdicts.workers().checker().skips(moment.at) {
+                // As in a kill window, `previous` stays behind.
+                return ControlFlow::Continue(());
+            }
             if self.excused.is_in_kill_window(moment.at) {
                 // `previous` stays behind, so the skipped events count as new after the window.
                 is_after_kill_window = true;

@@ -11,7 +11,7 @@ use afterimage_syscalls::seccomp::{Only, guarding_filter, native};
 use afterimage_syscalls::{Call, Caller};
 use libc::{c_long, sock_filter};
 
-use super::RealIoError;
+use super::{Lookups, RealIoError};
 use crate::interposer::{INTERPOSER, Interposer, PathFilter};
 
 mod copies;
@@ -32,9 +32,16 @@ const WRITES: &[(c_long, usize)] = &[
 
 const SHARED_MAP: (c_long, Only) = (libc::SYS_mmap, Only::AnyOf(3, libc::MAP_SHARED));
 
+/// What `Path::exists`, `is_file` and `metadata` call. The path is the second argument.
+const LOOKUPS: &[(c_long, Only)] = &[
+    (libc::SYS_statx, Only::NoneOf(2, libc::AT_EMPTY_PATH)),
+    (libc::SYS_newfstatat, Only::NoneOf(3, libc::AT_EMPTY_PATH)),
+];
+
 /// Fails with the first refused change.
 pub fn refuse_changes<T: Send>(
     watcher: &Watcher,
+    lookups: Option<&Lookups>,
     work: impl FnOnce() -> T + Send,
 ) -> Result<T, RealIoError> {
     if copies::is_in_guarded_copy() {
@@ -42,10 +49,19 @@ pub fn refuse_changes<T: Send>(
     }
     let rules = Arc::new(Rules::of_this_thread());
     let own_rules = rules.clone();
-    let answer = move |caller: &Caller, call| own_rules.answer(caller, call);
-    let result = watcher
-        .watch(&held_calls(), answer, work)
-        .map_err(unprotected)?;
+    // A mount answers the lookups of simulated files itself.
+    let lookups = lookups.filter(|_| rules.mount.is_none()).cloned();
+    let held = held_calls(if lookups.is_some() { LOOKUPS } else { &[] });
+    let answer = move |caller: &Caller, call: Call| {
+        if !LOOKUPS.iter().any(|(number, _)| *number == call.number) || call.is_foreign() {
+            return own_rules.answer(caller, call);
+        }
+        if let Some((lookups, path)) = lookups.as_ref().zip(caller.string(call.args[1])) {
+            lookups.add(&path);
+        }
+        None
+    };
+    let result = watcher.watch(&held, answer, work).map_err(unprotected)?;
     rules.take_refusal().map_or(Ok(result), Err)
 }
 
@@ -56,7 +72,7 @@ fn unprotected(error: io::Error) -> RealIoError {
     }
 }
 
-fn held_calls() -> Vec<sock_filter> {
+fn held_calls(more: &[(c_long, Only)]) -> Vec<sock_filter> {
     let by_path = OUTSIDE_CHANGES
         .iter()
         .chain(OLD_CHANGES)
@@ -67,7 +83,7 @@ fn held_calls() -> Vec<sock_filter> {
         .map(|&(number, file)| (number, Only::Above(file, libc::STDERR_FILENO)));
     let held = writes
         .chain([SHARED_MAP, HIDING, (libc::SYS_io_uring_setup, Only::Always)])
-        .chain(OPENS.iter().chain(CONTACTS).copied())
+        .chain(OPENS.iter().chain(CONTACTS).chain(more).copied())
         .chain(by_path);
     guarding_filter(held.map(native))
 }

@@ -20,6 +20,7 @@ mod calls {
 
     pub fn refuse_changes<T>(
         _: &Watcher,
+        _: Option<&super::Lookups>,
         work: impl FnOnce() -> T,
     ) -> Result<T, super::RealIoError> {
         match std::env::var_os("AFTERIMAGE_NO_SANDBOX") {
@@ -29,9 +30,12 @@ mod calls {
     }
 }
 
-use std::path::PathBuf;
-use std::sync::LazyLock;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::{io, panic, thread};
+
+use crate::recording::relative;
 
 /// Why the result of some work says nothing about its data.
 #[derive(Debug, thiserror::Error)]
@@ -42,6 +46,11 @@ pub enum RealIoError {
          change was refused"
     )]
     Refused(PathBuf),
+    #[error(
+        "the test creates {0:?} on the simulated disk, but looks for it on the real one, as `Path::exists`, \
+         `is_file` and `metadata` do. So what follows if that file is found has never run"
+    )]
+    LooksUp(String),
     #[error(
         "the test tries to change a file in a process that hides its memory, as when its program is \
          not readable. The file may be a real one, so the change was refused"
@@ -78,7 +87,25 @@ pub enum RealIoError {
 /// Keeps the closures of one test from real files. A thread pool that one of them has started is kept
 /// from those files whenever any of them runs.
 #[derive(Clone, Default)]
-pub struct RealIoGuard(calls::Watcher);
+pub struct RealIoGuard {
+    watcher: calls::Watcher,
+    lookups: Option<Lookups>,
+}
+
+/// The paths that were looked up on the real disk, spelled as on a simulated one.
+#[derive(Clone, Default)]
+pub(crate) struct Lookups(Arc<Mutex<BTreeSet<String>>>);
+
+impl Lookups {
+    fn paths(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    #[cfg_attr(not(target_os = "linux"), expect(dead_code))]
+    fn add(&self, path: &Path) {
+        self.paths().insert(relative(path));
+    }
+}
 
 impl RealIoGuard {
     /// That of the test which runs on this thread.
@@ -86,13 +113,23 @@ impl RealIoGuard {
         thread_local! {
             static OWN: RealIoGuard = RealIoGuard::default();
         }
-        OWN.with(Clone::clone)
+        RealIoGuard {
+            lookups: Some(Lookups::default()),
+            ..OWN.with(Clone::clone)
+        }
+    }
+
+    /// Fails if the work so far has looked for one of these simulated files on the real disk.
+    pub fn verify_lookups(&self, files: &BTreeSet<String>) -> Result<(), RealIoError> {
+        let of_both = |lookups: &Lookups| lookups.paths().intersection(files).next().cloned();
+        let path = self.lookups.as_ref().and_then(of_both);
+        path.map_or(Ok(()), |path| Err(RealIoError::LooksUp(path)))
     }
 
     /// Runs `work`, perhaps on another thread, where each change of a real file fails with `EROFS`. That
     /// holds for the threads and processes that it starts too. What a mount allows is exempt.
     pub fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> Result<T, RealIoError> {
-        calls::refuse_changes(&self.0, work)
+        calls::refuse_changes(&self.watcher, self.lookups.as_ref(), work)
     }
 
     /// Runs `work` on a new thread in any case, and guards it unless real files are allowed.

@@ -23,6 +23,22 @@ fn explore(explore: Explore, also: impl Fn() + Sync) -> Explored {
     )
 }
 
+#[test]
+fn a_simulated_file_must_not_be_looked_up_on_the_real_disk() {
+    let looking_for = |path: &'static str| {
+        explore(Explore::new(), move || {
+            afterimage_disk::std_fs::create_dir_all("drafts").unwrap();
+            assert!(!std::path::Path::new(path).exists());
+        })
+    };
+    assert_vacuous(
+        looking_for("./log"),
+        "creates \"log\" on the simulated disk",
+    );
+    looking_for("other").assert();
+    looking_for("drafts").assert();
+}
+
 fn assert_needs_allowance(cause: &str) {
     assert_vacuous(explore(Explore::new(), || ()), cause);
     explore(Explore::new().allow_real_io(true), || ()).assert();

@@ -346,11 +346,13 @@ fn a_workload_that_announces_and_deletes_is_not_vacuous() {
 
 #[test]
 fn a_check_of_only_one_kind_of_acknowledgement() {
-    let write = |_, acks: &Acks<&str>| -> Outcome {
-        for name in ["user1", "order1", "user2", "order2"] {
-            fs::write("new", name)?;
+    // The orders begin after the first acknowledgements, which are examined whatever their kind.
+    let write = |_, acks: &Acks<String>| -> Outcome {
+        let users = (1..=17).map(|user| format!("user{user}"));
+        for name in users.chain(["order1", "order2"].map(str::to_owned)) {
+            fs::write("new", &name)?;
             fs::File::open("new")?.sync_all()?;
-            fs::rename("new", name)?;
+            fs::rename("new", &name)?;
             fs::File::open(".")?.sync_all()?;
             acks.ack(name);
         }

@@ -42,6 +42,8 @@ pub(super) struct ProcessState {
     /// The inode and the lock holder of each closed description that a map may still keep.
     pub closed_holders: Mutex<Vec<(u64, u64)>>,
     pub mirrors: Mutex<Mirrors>,
+    /// The offsets of the mapped pages that the disk had no space for.
+    pub refused_stores: Mutex<Vec<u64>>,
     pub run: Option<Arc<Run>>,
 }
 
@@ -50,6 +52,7 @@ impl Default for ProcessState {
         static DEVICES: AtomicU32 = AtomicU32::new(0);
         ProcessState {
             device: DEVICES.fetch_add(1, Relaxed),
+            refused_stores: Mutex::default(),
             locks: Mutex::default(),
             closed_holders: Mutex::default(),
             mirrors: Mutex::default(),

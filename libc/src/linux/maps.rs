@@ -82,7 +82,7 @@ impl Mirror {
     }
 
     /// Like Linux, it counts a page as clean even if its write has failed.
-    fn write_back(&mut self) -> io::Result<()> {
+    fn write_back(&mut self, process: &ProcessState) -> io::Result<()> {
         let Some(watch) = &mut self.watch else {
             return Ok(());
         };
@@ -90,6 +90,8 @@ impl Mirror {
         watch.take_dirty(&self.real, |offset, page| {
             self.mutexes.hide_thread_ids(page, offset);
             if let Err(error) = self.simulated.write_all_at(page, offset) {
+                lock(&process.refused_stores)
+                    .extend((errno_of(&error) == ENOSPC).then_some(offset));
                 first_error.get_or_insert(error);
             }
         })?;
@@ -230,7 +232,7 @@ pub(super) fn is_mapped_by(process: &ProcessState, inode: u64, holder: u64) -> b
 
 pub(super) fn write_back(process: &ProcessState) {
     for mirror in lock(&process.mirrors).0.values_mut() {
-        if let Err(error) = mirror.write_back() {
+        if let Err(error) = mirror.write_back(process) {
             mirror.error = Some(errno_of(&error));
         }
     }
@@ -240,6 +242,10 @@ pub(super) fn write_back_of_node() {
     if let Some(disk) = node::disk() {
         unobserved(|| write_back(raw::attached(&disk)));
     }
+}
+
+pub(super) fn refused_stores(disk: &Disk) -> Vec<u64> {
+    lock(&raw::attached::<ProcessState>(disk).refused_stores).clone()
 }
 
 /// The memory that a call names by its first two arguments.

@@ -167,6 +167,7 @@ impl MountState {
         INTERPOSER.set(self.is_active().then_some(&Interposer {
             begin_run: |seed| Box::new((sqlite::Seeded::new(seed), node::RunGuard::begin())),
             write_back_maps: maps::write_back_of_node,
+            refused_stores: || node::disk().map_or_default(|disk| maps::refused_stores(&disk)),
             escape_of_worker: || lock(&own()?.escape_of_worker).clone(),
             allowed_paths: || {
                 let mount = own();

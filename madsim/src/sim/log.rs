@@ -1,6 +1,6 @@
 //! The record of one run: its crashes and faults, and a digest of all disk activity.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
@@ -32,6 +32,8 @@ pub(super) struct Log {
     pub taken: Vec<Choice>,
     /// The faults that the test asked for, and whether each has fired.
     pub expected: BTreeMap<String, bool>,
+    /// The names that the nodes have given to files.
+    pub files: BTreeSet<String>,
     steps: BTreeMap<String, u64>,
     last_step: Option<(Duration, String)>,
 }

@@ -343,6 +343,7 @@ impl Machine {
                     .crashes_before_change
                     .get_or_insert(state.stats.crashes());
             }
+            log.files.extend(op.new_name().map(str::to_owned));
             state.stats.operations += 1;
             DiskUse::count(op.kind);
             if matches!(op.kind, OpKind::Read | OpKind::List) {

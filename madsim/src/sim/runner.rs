@@ -185,10 +185,7 @@ impl Test {
             let run = || self.simulate(&settings, seed, log, limit, &body);
             guard
                 .run_on_new_thread(self.allows_real_io, run)
-                .map_err(|error| Error::RealIo {
-                    seed,
-                    why: error.to_string(),
-                })
+                .map_err(|error| real_io(seed, &error))
         };
         let run_seed = |seed| {
             let mut log = Log::new(plan.clone());
@@ -226,6 +223,9 @@ impl Test {
             }
             for run in parallel::map(jobs, batch, run_seed) {
                 let (seed, run) = run?;
+                guard
+                    .verify_lookups(&run.log.files)
+                    .map_err(|error| real_io(seed, &error))?;
                 if run.panic.is_some() {
                     // The finding outranks a repetition's change of a real file.
                     let again = |log, limit| run_once(seed, log, limit).ok();
@@ -389,6 +389,11 @@ impl Test {
             has_read_after_crash,
         }
     }
+}
+
+fn real_io(seed: u64, error: &impl ToString) -> Error {
+    let why = error.to_string();
+    Error::RealIo { seed, why }
 }
 
 /// Has [`Test::try_run`] print what [`Test::run`] prints before its end.

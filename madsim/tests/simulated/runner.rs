@@ -159,6 +159,24 @@ fn a_test_that_writes_to_the_real_disk_is_blind() {
 }
 
 #[test]
+fn a_lookup_of_a_simulated_file_on_the_real_disk_is_blind() {
+    let save = |sought: &'static str| async move {
+        let node = Node::new();
+        node.run(fs::write("draft", "x")).await.unwrap();
+        node.kill();
+        node.disk.files();
+        assert!(!std::path::Path::new(sought).exists());
+    };
+    let test = Test::new().seeds(2);
+    let error = test.try_run(|| save("draft")).unwrap_err();
+    assert!(
+        error.to_string().contains("looks for it on the real one"),
+        "{error}"
+    );
+    assert_eq!(test.try_run(|| save("other")).unwrap().seeds, 2);
+}
+
+#[test]
 fn a_test_whose_faults_meet_no_data_is_blind() {
     let save_and_kill = |victim: Option<usize>| async move {
         let nodes = [Node::new(), Node::new()];

@@ -40,7 +40,7 @@ pub(super) const RECOVERY_USES_DISK: &str = "a file operation after a crash";
 // Each option has a limit, which is listed whenever it is on. That is also how the text of
 // `Explored` tells which options were on.
 const FAULT_LIMIT: &str =
-    "two faults in one process, corrupted data, and the SIGBUS of a memory map that finds no space";
+    "two faults in one process, corrupted data, and a read error below a memory map";
 const RECOVERY_LIMIT: &str = "more crashes in a row than `depth`";
 
 pub(super) const CAPPED: &str =

@@ -4,6 +4,7 @@
 //! | The closure ends with | Class |
 //! |---|---|
 //! | `Inconsistent` | a failure, which does not come here |
+//! | `SIGBUS`, because a store into a map found no space | excused, and named |
 //! | a message that has the injected error, or one of the user's `fault_reports` | excused |
 //! | another error that has a type, as `?` passes it on from the store | excused, and quoted |
 //! | another panic, or an error that is only a text | blind: assertions look like that |
@@ -14,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Explore;
 use super::faults::Fault;
-use super::process::ProcessRun;
+use super::process::{BUS_ERROR, ProcessRun};
 use super::store::{Role, StopKind};
 use crate::lines::safe_for_logs;
 use crate::numbers::plural;
@@ -40,6 +41,9 @@ const FAULT_TEXTS: [&str; 9] = [
 pub struct ExcusedRuns {
     /// The runs that ended with the injected error.
     pub with_fault: u64,
+    /// The runs that Linux would kill, because they store into a hole of a shared map on a full disk.
+    #[serde(default)]
+    pub with_bus_error: u64,
     /// The runs that ended with one of [`Explore::fault_reports`].
     pub with_declared_report: u64,
     /// The runs that ended with another error of the store.
@@ -71,7 +75,9 @@ impl Excuses {
         };
         let is_recovery = matches!(role, Role::Recovery(_));
         let has_any = |texts: &[&str]| texts.iter().any(|text| stop.message.contains(text));
-        if has_any(&FAULT_TEXTS) {
+        if stop.message == BUS_ERROR {
+            self.runs.with_bus_error += 1;
+        } else if has_any(&FAULT_TEXTS) {
             self.runs.with_fault += 1;
         } else if has_any(explore.fault_reports) {
             self.runs.with_declared_report += 1;
@@ -101,6 +107,7 @@ impl fmt::Display for ExcusedRuns {
         let own_error = format!("an error of the store's own, such as {example:?}");
         let counts = [
             (self.with_fault, "the injected error"),
+            (self.with_bus_error, BUS_ERROR),
             (self.with_declared_report, "one of the `fault_reports`"),
             (self.with_own_error, &own_error),
         ];

@@ -8,9 +8,11 @@ use super::faults::Fault;
 use super::launcher::Launched;
 use super::store::{Ack, Acked, Observer, Role, Stop, StopKind, Turn};
 use super::under_test::StoreUnderTest;
-use crate::disk::{OpOutcome, OpRecord, SimFs};
+use crate::disk::{FaultKind, OpKind, OpOutcome, OpRecord, SimFs};
 use crate::explore::point::{Place, Point};
 use crate::recording::{Recording, Tape};
+
+pub(super) const BUS_ERROR: &str = "SIGBUS, at a store into a hole of a memory map on a full disk";
 
 /// What one process did.
 pub(super) struct ProcessRun {
@@ -100,7 +102,35 @@ impl ProcessRun {
             }
         });
         run.points = points.collect();
+        run.end_at_bus_error();
         run
+    }
+
+    /// Linux kills a process that stores into a hole of a shared map on a full disk. A closure can't be
+    /// stopped there, so all that it has done since is dropped.
+    fn end_at_bus_error(&mut self) {
+        let is_fatal = |op: &OpRecord| {
+            op.kind == OpKind::Write
+                && op.outcome == OpOutcome::Injected(FaultKind::Enospc)
+                && self.launched.refused_stores.contains(&op.offset)
+                && (op.file).is_some_and(|file| self.point(op.n).disk.is_hole(file, op.offset))
+        };
+        let Some(fatal) = self.ops.iter().position(is_fatal) else {
+            return;
+        };
+        self.ops.truncate(fatal + 1);
+        self.acks.truncate(self.acks_before(fatal));
+        self.turns.retain(|turn| turn.ops_before <= fatal);
+        let changes = self.ops.iter().filter(|op| op.kind.mutates());
+        self.points.truncate(changes.count() + 1);
+        let promised = self.acked(self.acks.len(), fatal + 1);
+        let end = self.points.last_mut().expect("one follows each change");
+        (end.place, end.promised, end.key) = (Place::end(0), promised, promised.key);
+        self.stop = Some(Stop {
+            message: BUS_ERROR.to_owned(),
+            kind: StopKind::Text,
+            is_suppressed: false,
+        });
     }
 
     /// How many acknowledgements came before the operation with this index in `ops`.

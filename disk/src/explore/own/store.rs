@@ -42,7 +42,7 @@ pub(super) trait Store: Sync {
 pub struct Ended {
     pub acks: Vec<Ack>,
     pub result: Result<(), Stop>,
-    /// Empty unless its threads are scheduled.
+    /// Apart from its refused stores, this is empty unless its threads are scheduled.
     pub launched: Launched,
 }
 
@@ -298,20 +298,28 @@ where
 {
     fn run(&self, disk: &SimFs, fs: Arc<dyn Fs>, role: Role, observer: Option<Observer>) -> Ended {
         let _run = interposer::begin_run(|| role.seed(disk));
-        self.lists.run(role, observer, &mut |acked, acks| {
-            call(&fs, &mut || match role {
+        let mut refused_stores = Vec::new();
+        let mut ended = self.lists.run(role, observer, &mut |acked, acks| {
+            call(&fs, &mut refused_stores, &mut || match role {
                 Role::Workload => (self.workload)(fs.clone(), acks),
                 Role::Recovery(_) => (self.recovery)(fs.clone(), acked, acks),
             })
-        })
+        });
+        ended.launched.refused_stores = refused_stores;
+        ended
     }
 }
 
 /// Calls `closure` with the module `std_fs` redirected to `fs`.
-fn call(fs: &Arc<dyn Fs>, closure: &mut dyn FnMut() -> Outcome) -> Result<(), Stop> {
+fn call(
+    fs: &Arc<dyn Fs>,
+    refused_stores: &mut Vec<u64>,
+    closure: &mut dyn FnMut() -> Outcome,
+) -> Result<(), Stop> {
     let result = on(fs.clone(), || {
         let result = panics::caught(closure);
         interposer::write_back_maps();
+        *refused_stores = interposer::refused_stores();
         result
     });
     let (message, kind) = match result {

@@ -4,6 +4,7 @@
 //! and once for each, and its crash points are those of all these runs. `Place::step` says which
 //! faults led to a point.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -21,7 +22,7 @@ use super::series::{Crash, Series};
 use super::shrink::report_of;
 use super::store::{Acked, Ended, Observer, Role, Store};
 use super::{ExcusedRuns, Explore, Explored, Failure, vacuity};
-use crate::disk::{Fates, SimFs};
+use crate::disk::{Fates, OpRecord, SimFs};
 use crate::explore::point::{CrashKind, Place, Point, RecoveryRun};
 use crate::explore::search::{
     Bounds, Counts, FailedRecovery, Known, Sweep, SystemUnderTest, search_beyond,
@@ -37,6 +38,8 @@ pub(super) struct StoreUnderTest<'a> {
     pub store: &'a dyn Store,
     /// The faults of each `Place::step` from 1 on.
     steps: Mutex<Vec<Vec<Fault>>>,
+    /// The names that the workload gives to files.
+    pub files: Mutex<BTreeSet<String>>,
     seen: Arc<Mutex<Seen>>,
     excuses: Arc<Mutex<Excuses>>,
     /// The states that earlier searches have checked.
@@ -71,6 +74,7 @@ impl<'a> StoreUnderTest<'a> {
             explore,
             store,
             steps: Mutex::default(),
+            files: Mutex::default(),
             seen: Arc::default(),
             excuses: Arc::default(),
             known: Arc::default(),
@@ -124,6 +128,7 @@ impl<'a> StoreUnderTest<'a> {
             explore: self.explore,
             store,
             steps: Mutex::default(),
+            files: Mutex::default(),
             seen: self.seen.clone(),
             excuses: self.excuses.clone(),
             known: self.known.clone(),
@@ -286,6 +291,8 @@ impl<'a> StoreUnderTest<'a> {
     /// Runs the workload without a crash, and fails if a search would mean nothing.
     pub fn begin(&self, limits: &mut Vec<&'static str>) -> Result<ProcessRun, Failure> {
         let workload = self.run_process(&self.new_disk(), Role::Workload, &[]);
+        let names = workload.ops.iter().filter_map(OpRecord::new_name);
+        lock(&self.files).extend(names.map(str::to_owned));
         self.check_workload(&workload)?;
         limits.extend(workload.failure().map(|_| coverage::REST_OF_WORKLOAD));
         limits.extend(vacuity::before_search(self, &workload)?);

@@ -5,10 +5,10 @@ use super::coverage::Seen;
 use super::excuses::{AmbiguousStop, Excuses};
 use super::process::{self, ProcessRun};
 use super::store::{Ack, Role, StopKind};
-use super::under_test::StoreUnderTest;
+use super::under_test::{StoreUnderTest, lock};
 use super::{Failure, coverage};
 use crate::disk::spoil::{Spoiled, saves_only_names};
-use crate::disk::unverified::{SAVES_MAX, changed_paths, ignored_kind};
+use crate::disk::unverified::{Save, changed_paths, ignored_kind, saves_of_each_kind};
 use crate::disk::{OpKind, OpOutcome, OpRecord, SimFs};
 use crate::explore::point::CrashKind;
 use crate::explore::search::Counts;
@@ -57,13 +57,22 @@ pub(super) fn on_simulated_disk<T: Send>(
     if under_test.explore.allow_real_io || under_test.store.is_scheduled() {
         return Ok(work());
     }
-    RealIoGuard::of_this_test().run(work).map_err(|error| {
+    let guard = RealIoGuard::of_this_test();
+    let verified = |done| {
+        guard
+            .verify_lookups(&lock(&under_test.files))
+            .map(|()| done)
+    };
+    guard.run(work).and_then(verified).map_err(|error| {
         let allow = "If the store keeps no data in real files, set `Explore::allow_real_io`.";
         let remedy = match error {
             RealIoError::Refused(_) if INTERPOSER.get().is_some() => {
                 "Move the file below the mount, or exempt it with `Mount::allow_real`.".to_owned()
             }
             RealIoError::Refused(_) => format!("{NOT_SIMULATED} {allow}"),
+            RealIoError::LooksUp(_) => {
+                "Call `fs::exists` or `fs::metadata` of `std_fs` instead, or use `afterimage_libc::mount`.".to_owned()
+            }
             RealIoError::Server(_) => {
                 "If that server gets no data, set `Explore::allow_real_io`.".to_owned()
             }
@@ -173,7 +182,8 @@ fn require_each_kind(
     under_test: &StoreUnderTest<'_>,
     workload: &ProcessRun,
 ) -> Result<(), Failure> {
-    let acks = &workload.acks[..workload.acks.len().min(SAVES_MAX)];
+    let acks = &workload.acks;
+    let probed = saves_of_each_kind(&Vec::from_iter(acks.iter().map(|ack| &*ack.text)));
     let at_ack = |ack: &Ack| {
         let next = workload.ops[ack.ops_before..]
             .iter()
@@ -182,21 +192,25 @@ fn require_each_kind(
             .point(next.map_or(u64::MAX, |op| op.n))
             .crashed(&CrashKind::Kill)
     };
-    let disks = Vec::from_iter(
-        [under_test.new_disk()]
-            .into_iter()
-            .chain(acks.iter().map(at_ack)),
-    );
-    let entries = Vec::from_iter(disks.iter().map(SimFs::entries));
-    let changes = entries
-        .array_windows()
-        .map(|[before, after]| changed_paths(before, after));
-    let saves = Vec::from_iter(acks.iter().map(|ack| &*ack.text).zip(changes));
-    let Ok(ignored) = ignored_kind(&saves, |index| {
-        Ok::<_, !>(process::check(under_test, &disks[index].fork(), acks[index].acked).is_ok())
+    let before = |index: usize| match index.checked_sub(1) {
+        Some(previous) => at_ack(&acks[previous]),
+        None => under_test.new_disk(),
+    };
+    let saves = Vec::from_iter(probed.iter().map(|&index| {
+        let disk = at_ack(&acks[index]);
+        Save {
+            text: &acks[index].text,
+            paths: changed_paths(&before(index).entries(), &disk.entries()),
+            disk,
+        }
+    }));
+    let Ok(ignored) = ignored_kind(&saves, |save, files| {
+        let index = probed[save];
+        let files = files.map_or_else(|| before(index), SimFs::fork);
+        Ok::<_, !>(process::check(under_test, &files, acks[index].acked).is_ok())
     });
-    ignored.map_or(Ok(()), |index| {
-        let (name, text) = (under_test.recovery_name(), &acks[index].text);
+    ignored.map_or(Ok(()), |save| {
+        let (name, text) = (under_test.recovery_name(), saves[save].text);
         Err(vacuous(
             &format!("the {name} passes without the files of the acknowledgement {text}, and of each like it"),
             &format!("It has to look for their data too. If they stand for none, leave them out. {ONLY_CONSISTENCY}"),

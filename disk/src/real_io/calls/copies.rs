@@ -79,7 +79,7 @@ impl CopyGuard {
         });
         served.map_err(RealIoError::Unprotected)?;
         command.env(MARK, "1");
-        let filter = held_calls();
+        let filter = held_calls(&[]);
         Ok(Some((CopyGuard(phases), Entrance { filter, socket })))
     }
 

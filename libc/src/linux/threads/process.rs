@@ -17,7 +17,7 @@ use super::remote::{RemoteFs, Request};
 use super::scheduler::Id;
 use super::stuck::{Halt, Waiter};
 use super::{baton, calls, kernel, watchdog};
-use crate::linux::lock;
+use crate::linux::{lock, maps};
 
 /// That of a main thread.
 const STACK_BYTES: usize = 8 << 20;
@@ -194,6 +194,7 @@ fn end(error: Option<String>, error_kind: StopKind, halt: Option<Halt>) -> ! {
         threads: table.threads(),
         cpu_ms: kernel::cpu_time_ms(),
         has_read_date: calls::has_read_date(),
+        refused_stores: maps::refused_stores(&process.disk),
         ..table.scheduler.report()
     };
     let (message, points) = (
