@@ -3,7 +3,7 @@
 //! [`Checker`] takes the verdict on each state from an `oracle`. `compare` has the two that nobody
 //! has to write. An oracle with a command has an [`Executor`], which writes `states` to real files.
 //! [`CheckRunner`] runs the command on them, in one of the search's `jobs`. The modules
-//! `verdicts` and `state_dir` avoid redundant work.
+//! `verdicts`, `state_dir` and `unread` avoid redundant work.
 
 mod budget;
 mod changed;
@@ -26,6 +26,7 @@ mod settings;
 mod stale_locks;
 mod state_dir;
 mod states;
+mod unread;
 mod verdicts;
 mod view;
 mod watch;
@@ -40,7 +41,7 @@ pub(crate) use budget::Budget;
 pub(crate) use checker::{Checker, trouble_in};
 pub use compare::{Checking, Comparison};
 pub(crate) use compare::{Expected, LaterSaves, Reference};
-pub(crate) use executor::Executor;
+pub(crate) use executor::{Cache, Executor};
 pub use jobs::Isolation;
 pub(crate) use jobs::{JobRecorder, WITHOUT_NAMESPACES};
 pub(crate) use message::Rejection;
@@ -48,6 +49,8 @@ pub(crate) use observe::{NextRun, NextRunCheck};
 pub(crate) use runner::{CheckRunner, ProgramRun};
 pub use settings::Explore;
 pub(crate) use stale_locks::LockAge;
+pub(crate) use states::Acks;
+pub(crate) use unread::UnreadWrites;
 pub(crate) use view::{View, Viewer};
 
 /// How to check the files that a crash left in `DIR`. `ACKS` is a file with the lines that the

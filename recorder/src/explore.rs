@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use afterimage_disk::__private::{Fixes, suppressed_images};
 use afterimage_disk::disk::SimFs;
-use afterimage_disk::explain::{Options, Progress, resume_search};
+use afterimage_disk::explain::{CrashState, Finding, Options, Progress, resume_search};
 use afterimage_disk::recording::finished;
 use afterimage_disk::shard::Shard;
 
 use crate::capture::acks::AckTexts;
 use crate::capture::notes::Note;
 use crate::check::{
-    Budget, Check, Checker, Checking, Comparison, Expected, Explore, LaterSaves, Trouble,
-    trouble_in,
+    Budget, Check, Checker, Checking, Comparison, Executor, Expected, Explore, LaterSaves, Trouble,
+    UnreadWrites, trouble_in,
 };
 use crate::later_saves::{LaterSaveTest, restart_beside_leftovers};
 use crate::limits::{self, MemoryWatch};
@@ -65,9 +65,29 @@ pub fn search_from<'a>(
     earlier: &Resume,
     watch: &(dyn Fn(&Progress) -> bool + Sync),
 ) -> Result<TestResult<'a>, Trouble> {
+    let (mut result, has_misjudged) = search_once(recording, explore, checking, earlier, watch)?;
+    if has_misjudged && let Some(resume) = &mut result.resume {
+        resume.skips_nothing = true;
+    } else if has_misjudged && result.report.crash_findings() == 0 {
+        let again = Resume {
+            skips_nothing: true,
+            ..earlier.clone()
+        };
+        (result, _) = search_once(recording, explore, checking, &again, watch)?;
+    }
+    Ok(result)
+}
+
+/// Also returns whether the check has read some of the [`UnreadWrites`].
+fn search_once<'a>(
+    recording: &'a Recording,
+    explore: &Explore,
+    checking: &Checking,
+    earlier: &Resume,
+    watch: &(dyn Fn(&Progress) -> bool + Sync),
+) -> Result<(TestResult<'a>, bool), Trouble> {
     let profile = explore.options.profile;
-    let comparison = checking.comparison.as_ref();
-    let old_or_new = comparison == Some(&Comparison::OldOrNew);
+    let old_or_new = checking.comparison == Some(Comparison::OldOrNew);
     // Old-or-new runs no recovery that a second crash could interrupt.
     let depth = explore.depth.clamp(1, if old_or_new { 1 } else { 2 });
     let (sound_max, kept_for_second) = share_of_second_crashes(depth, explore.time);
@@ -83,15 +103,12 @@ pub fn search_from<'a>(
     let blind_check = begun.and_then(|()| checker.oracle.probe(recording));
     checker.verify()?;
     let blind_check = blind_check?;
-    let mut options = Options {
-        sound_max,
-        ..explore.options
-    };
-    if checker.oracle.is_vacuous() {
-        (options.safe_events, options.then_posix) = (recording.events.len(), false);
-    }
+    let options = options_for(&checker, recording, sound_max);
     let later_saves = LaterSaveTest::new(&checker, recording, explore, checking)?;
-    let mut outcome = resume_search(recording, options, &later_saves, &earlier.checkpoint);
+    let unread = UnreadWrites::of(&checker, recording, /* first */ 0)?;
+    let skipping = unread.skipped_by(&later_saves);
+    let mut outcome = resume_search(recording, options, &skipping, &earlier.checkpoint);
+    drop(skipping);
     let wall = budget.elapsed();
     checker.verify()?;
     trouble_in(outcome.error.take())?;
@@ -107,10 +124,9 @@ pub fn search_from<'a>(
     let (mut second, left_out) = crash_recoveries(recording, explore, &checker, &explained)?;
     second.is_complete &= explained.sound.len() < SOUND_MAX;
     let caveats = checker.oracle.caveats(&explained.findings)?;
-    let has_early_lines = caveats.left_out.iter().any(prints_early);
-    second.failed = second
-        .failed
-        .or(later_saves.failed.filter(|_| !has_early_lines));
+    let has_early_lines = !explore.integrity && caveats.left_out.iter().any(prints_early);
+    let of_next_run = later_saves.failed.filter(|_| !has_early_lines);
+    second.failed = second.failed.or(of_next_run);
     // A finding shows that the check can fail.
     let empty = nothing_to_lose(recording, &end, explore, checking)?;
     let blind_check = (blind_check.or(empty.filter(|_| explained.findings.is_empty())))
@@ -118,13 +134,15 @@ pub fn search_from<'a>(
     let is_stopped =
         outcome.is_stopped || later_saves.left_out.contains(&Omission::LaterSavesStopped);
     let resume = is_stopped.then(|| earlier.with(outcome.checkpoint, wall, later_saves.passed));
+    let has_batches = end.has_written_back() && !unread.hides_batches;
+    let of_limits = limits::left_out(recording, has_batches, budget.memory.as_ref());
     let omissions = (caveats.left_out.into_iter().chain(blind_check))
         .chain(hidden_states(recording, !old_or_new))
         .chain(unrecorded(recording, checking))
         .chain(left_out)
         .chain(later_saves.left_out)
         .chain(restarts.omissions)
-        .chain(limits::left_out(recording, &end, budget.memory.as_ref()));
+        .chain(of_limits);
     if checker.oracle.is_vacuous() {
         (coverage.power_cut_states, coverage.acknowledgements_tested) = (0, 0);
     }
@@ -140,34 +158,69 @@ pub fn search_from<'a>(
             - set_aside_at_first,
     };
     let matched = [checker.matched(), later_saves.matched, restarts.matched];
-    let mut report = TestReport {
-        unmatched_known: unmatched(&explore.known, &matched),
-        search: explore.describe(checking),
-        complete: coverage.is_complete(),
-        coverage: Some(coverage),
-        level: Some(options.level.number()),
-        depth: Some(depth),
-        slow_checks: checker.slow_checks(),
-        restarts: comparison.is_none() && matches!(explore.check, Check::Restart(_)),
-        comparison: comparison.map(|comparison| comparison.name().to_owned()),
-        integrity: explore.integrity,
-        warnings: caveats.warnings,
-        later_saves: later_saves.report,
-        shard: Some(options.shard).filter(|shard| *shard != Shard::ALL),
-        ..TestReport::of(recording, &found, profile.name, &fixes)
-    };
+    let mut report = TestReport::of(recording, &found, profile.name, &fixes);
+    add_settings(&mut report, explore, checking);
+    report.unmatched_known = unmatched(&explore.known, &matched);
+    (report.complete, report.coverage) = (coverage.is_complete(), Some(coverage));
+    (report.depth, report.slow_checks) = (Some(depth), checker.slow_checks());
+    (report.warnings, report.later_saves) = (caveats.warnings, later_saves.report);
     checker.verify()?;
     report.add_omissions(omissions);
     let of_sandbox = checker.oracle.executor().and(checking.sandbox.note());
     report.notes.extend(recording.notes_on_disks());
     report.notes.extend(caveats.notes);
-    (report.notes).extend(of_sandbox.into_iter().chain(earlier.note()));
-    Ok(TestResult {
+    let more = [unread.note(), of_sandbox, earlier.note(later_saves.reused)];
+    report.notes.extend(more.into_iter().flatten());
+    let result = TestResult {
+        whole_output: whole_output(recording, &checker, &found.explained.findings)?,
         resume,
         recording,
         found,
         report,
-    })
+    };
+    let executor = checker.oracle.executor();
+    Ok((result, executor.is_some_and(Executor::has_read_unfinished)))
+}
+
+fn options_for(checker: &Checker<'_>, recording: &Recording, sound_max: usize) -> Options {
+    let mut options = Options {
+        sound_max,
+        ..checker.explore.options
+    };
+    if checker.oracle.is_vacuous() {
+        (options.safe_events, options.then_posix) = (recording.events.len(), false);
+    }
+    options
+}
+
+fn add_settings(report: &mut TestReport, explore: &Explore, checking: &Checking) {
+    let (comparison, options) = (checking.comparison.as_ref(), explore.options);
+    report.search = explore.describe(checking);
+    report.level = Some(options.level.number());
+    report.restarts = comparison.is_none() && matches!(explore.check, Check::Restart(_));
+    report.comparison = comparison.map(|comparison| comparison.name().to_owned());
+    report.integrity = explore.integrity;
+    report.shard = Some(options.shard).filter(|shard| *shard != Shard::ALL);
+}
+
+/// See [`TestResult::whole_output`].
+fn whole_output(
+    recording: &Recording,
+    checker: &Checker<'_>,
+    findings: &[Finding],
+) -> Result<Vec<u8>, Trouble> {
+    let (mut all, profile) = (Vec::new(), checker.explore.options.profile);
+    let Some(executor) = checker.oracle.executor() else {
+        return Ok(all);
+    };
+    for finding in findings.iter().filter(|found| found.profile == profile) {
+        let state = CrashState::of(recording, &finding.crash).map_err(Trouble::Play)?;
+        if let Some(output) = executor.whole_output(&state.disk, state.promised)? {
+            all.extend(format!("==> --crash {} <==\n", finding.crash).bytes());
+            all.extend(output);
+        }
+    }
+    Ok(all)
 }
 
 /// How many sound states are kept for second crashes, and how much of the `time`.
@@ -208,7 +261,7 @@ fn unmatched(known: &[String], matched: &[BTreeSet<String>]) -> Vec<String> {
     known.iter().filter(is_unmatched).cloned().collect()
 }
 
-/// Such a gap is the cause of what a next run seems to promise and lose.
+/// Such a gap is the cause of what a next run seems to promise and lose. With `--integrity`, it is no gap.
 fn prints_early(omission: &Omission) -> bool {
     matches!(omission, Omission::PrintsEarly | Omission::SavesAfterLine)
 }

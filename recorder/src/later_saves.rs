@@ -4,9 +4,10 @@
 //! The program is run again on a `sample` of crash states, which differ in their `leftovers`; kills
 //! at acknowledgements and interrupted appends come first. `rerun` records each such *next run*, `judge`
 //! compares what it saves with runs that follow no crash, and `describe` makes the finding. `search` then
-//! crashes the next run anywhere. All that needs an observer. Other tests have only the `restarts`, and
-//! a written check must save to each log itself.
+//! crashes the next run anywhere. All that needs an observer. Other tests have the `restarts`. With a written
+//! check, the next runs after some kills are crashed too (`checked`), and it must save to each log itself.
 
+mod checked;
 mod describe;
 mod judge;
 mod leftovers;
@@ -39,10 +40,10 @@ use crate::report::{LaterSaveReport, add_new};
 use crate::resume::Pass;
 use crate::tmpdir;
 use judge::{Judge, Outcome, Runs};
-use rerun::{Rerunner, SavingLines, view};
+use rerun::{Rerunner, SavingLines, executor_of, view};
 pub(crate) use restarts::restart_beside_leftovers;
 use sample::{LastEvent, Sampled, Sampler, Tear};
-use search::search_next_run;
+use search::{NewSaves, search_next_run};
 use transient::Transients;
 
 const MANUAL: &str = "docs/io-errors.md#after-a-crash";
@@ -63,6 +64,10 @@ enum Untested {
     /// That run has neither failed nor removed data, and other crashes of the sample were compared.
     #[error("saving after some crashes: the next run is unlike any run without a crash")]
     Unlike,
+    #[error(
+        "a second crash in those saves of a next run that repeat the operations of an earlier one"
+    )]
+    LikeSaves,
 }
 
 /// Why the test ends early.
@@ -87,6 +92,7 @@ pub(crate) struct LaterSaveTest<'a, 'c> {
     explore: &'a Explore,
     /// `None` if the program is not run again.
     program: Option<&'a [OsString]>,
+    checking: &'a Checking,
     progress: Mutex<Tested>,
 }
 
@@ -107,6 +113,7 @@ struct Tested {
     fails_first_crash: bool,
     failed: Option<Recovery>,
     passed: BTreeMap<String, Pass>,
+    reused: u64,
     report: LaterSaveReport,
     untested: BTreeSet<Untested>,
     left_out: BTreeSet<Omission>,
@@ -129,6 +136,8 @@ pub(crate) struct LaterSaveResult {
     pub failed: Option<Recovery>,
     /// For [`Resume::next_runs`](crate::Resume).
     pub passed: BTreeMap<String, Pass>,
+    /// The next runs that an earlier search has passed, and that were not repeated.
+    pub reused: u64,
     pub left_out: Vec<Omission>,
     /// Failures that match a `--known` text.
     pub known: u64,
@@ -163,6 +172,7 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
             left_out.extend((!logs.is_empty()).then_some(Omission::CheckNeverSaves(logs)));
         }
         Ok(LaterSaveTest {
+            checking,
             checker,
             recording,
             explore,
@@ -183,6 +193,11 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
         if !self.advance(&mut tested, Duration::MAX)? {
             tested.left_out.insert(Omission::LaterSavesStopped);
         }
+        if tested.untested.contains(&Untested::WrittenCheck) && !tested.fails_first_crash {
+            let starts = &mut tested.report.starts;
+            tested.failed =
+                checked::crash_next_runs(self.checker, self.recording, self.checking, starts)?;
+        }
         if !tested.with_old_data.is_subset(&tested.with_new_data) {
             tested.left_out.insert(Omission::LaterSavesRepeat);
         }
@@ -200,6 +215,7 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
             report: (self.program.is_some() || !tested.untested.is_empty()).then_some(report),
             failed: tested.failed.filter(|_| !tested.fails_first_crash),
             passed: tested.passed,
+            reused: tested.reused,
             left_out,
             known: tested.known,
             matched: tested.matched,
@@ -251,11 +267,18 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
             checker,
             recording,
             explore,
-            rerunner: Rerunner::new(checker, recording, explore, program, saving_lines)?,
+            rerunner: Rerunner::new(
+                checker,
+                executor_of(checker),
+                recording,
+                program,
+                saving_lines,
+            )?,
             runs: &mut runs,
             lock_age: LockAge::AfterReboot,
         };
-        let lines = saving_lines.map_or_default(|lines| lines.first - 1..lines.last);
+        let lines = (saving_lines.filter(|lines| !lines.are_idle))
+            .map_or_default(|lines| lines.first - 1..lines.last);
         let mut result = Ok(());
         while let Some(state) = self.next(&mut queue, tested)
             && budget.spent() < until
@@ -287,6 +310,7 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
         let key = state.key();
         let earlier = self.checker.budget.earlier;
         let earlier = earlier.and_then(|earlier| earlier.next_runs.get(&key));
+        tested.reused += u64::from(earlier.is_some());
         let outcome = match earlier {
             Some(pass) => Outcome::Passed(*pass),
             None => judge.outcome(state)?,
@@ -294,13 +318,17 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
         // The marks of any other run are no reference.
         if let Outcome::Passed(pass) = outcome
             && !tested.fails_first_crash
+            && tested.failed.is_none()
         {
             let (mut gaps, known) = (BTreeSet::new(), self.checker.set_aside());
             if let Some(run) = judge.runs.recording_after(state) {
+                let saves = NewSaves::of(run);
+                (tested.untested).extend(saves.has_repeats.then_some(Untested::LikeSaves));
                 tested.failed = search_next_run(
                     self.checker,
                     &state.crash,
                     run,
+                    saves,
                     saving_lines,
                     until,
                     &mut gaps,
@@ -317,12 +345,8 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
                 [describe::start(self.recording, state)],
             );
         }
-        let next = self.count(state, outcome, tested);
-        Ok(if tested.failed.is_some() {
-            ControlFlow::Break(())
-        } else {
-            next
-        })
+        // A second crash that fails ends nothing: the first run may turn out to have the same cause.
+        Ok(self.count(state, outcome, tested))
     }
 
     fn sample(
@@ -446,7 +470,7 @@ fn logs_that_are_only_read(
             .iter()
             .any(|path| role(path) == role(&log.path));
         // A check that fails there may end before its save. The search reports that failure.
-        if uses.has_passed && uses.read.contains(&log.path) && !is_saved {
+        if uses.seen.verdict.is_ok() && uses.read.contains(&log.path) && !is_saved {
             only_read.push(log.path.clone());
         }
     }

@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{LazyLock, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
-use afterimage_disk::disk::SimFs;
 use afterimage_disk::numbers::bytes_in_words;
 
 use crate::omission::Omission;
@@ -115,13 +114,13 @@ impl MemoryWatch {
     }
 }
 
-/// What the limits have kept a search from trying. `end`: the disk as the program left it.
+/// What the limits have kept a search from trying. `has_batches`: [`Limits::unsynced`] has taken effect.
 pub(crate) fn left_out(
     recording: &Recording,
-    end: &SimFs,
+    has_batches: bool,
     memory: Option<&MemoryWatch>,
 ) -> Vec<Omission> {
-    let unsynced = recording.unsynced_max().filter(|_| end.has_written_back());
+    let unsynced = recording.unsynced_max().filter(|_| has_batches);
     let unsynced = unsynced.map(Omission::Unsynced);
     let memory = memory.and_then(MemoryWatch::excess);
     let memory = memory.map(|excess| Omission::Memory(excess.to_owned()));

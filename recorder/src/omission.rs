@@ -159,6 +159,11 @@ pub(crate) enum Omission {
     )]
     UnclearLine(String),
     #[error(
+        "durability: data is gone at the line {0} and comes back with the next change, so a kill there may \
+         lose it. Say which lines are acknowledgements: pass --ack TEXT for each kind"
+    )]
+    VanishingData(String),
+    #[error(
         "whether the data is right next to an acknowledgement at which --observe fails: there is \
          nothing to compare it with. Make the files readable at each printed line, or write a --check"
     )]
@@ -372,7 +377,7 @@ impl Omission {
             // These hide only the loss of acknowledged data, which `--integrity` permits.
             LateOutput | NoCheck | NothingToLose | IgnoresAcknowledgements | ShowsNoChange | ShowsNoLoss
             | UnshownSave(_) | ShowsNoContents | IgnoresContents | IgnoresKind(_) | IgnoresAbsence | NoLaterSave | CheckNeverSaves(_)
-            | PrintsEarly | SavesAfterLastLine | SavesAfterLine | UnclearLine(_) | NoAcknowledgement(_) | IgnoresLines
+            | PrintsEarly | SavesAfterLastLine | SavesAfterLine | UnclearLine(_) | VanishingData(_) | NoAcknowledgement(_) | IgnoresLines
             | IgnoresLaterAcknowledgements => {
                 tests_durability.then_some(GapClass::Blind)
             }

@@ -18,7 +18,7 @@ use afterimage_disk::recording::{FileNames, Outline};
 use afterimage_disk::shard::Shard;
 
 use crate::capture::notes::Note;
-use crate::check::{Checker, Executor, Explore, LockAge, Trouble, trouble_in};
+use crate::check::{Checker, Executor, Explore, LockAge, Trouble, UnreadWrites, trouble_in};
 use crate::omission::Omission;
 use crate::recording::Recording;
 use crate::state_recorder::{Recorded, StateRecorder};
@@ -79,6 +79,7 @@ impl Continued {
         searched: usize,
         first: Options,
         check: &dyn StateChecker,
+        unread: &UnreadWrites,
     ) -> Result<Searched, Trouble> {
         let options = Options {
             // For the second crash, the most likely disk states are enough.
@@ -90,7 +91,7 @@ impl Continued {
             shard: Shard::ALL,
             ..first
         };
-        let mut outcome = search_recording(&self.recording, options, check);
+        let mut outcome = search_recording(&self.recording, options, &unread.skipped_by(check));
         trouble_in(outcome.error.take())?;
         let fixes = Fixes::verify(&self.recording, options, check, &mut outcome);
         let gaps = outcome.coverage.gaps();
@@ -196,7 +197,12 @@ pub(crate) fn crash_recoveries(
         };
         // After a kill, the first search has tried the points before the recovery's events.
         let tried = continued.program_events;
-        let searched = continued.search(tried, explore.options, &second_check)?;
+        let searched = continued.search(
+            tried,
+            explore.options,
+            &second_check,
+            &UnreadWrites::default(),
+        )?;
         if searched.failed.is_some() {
             second.failed = searched.failed;
             break;
@@ -254,7 +260,7 @@ impl RecoveryRecorder<'_, '_> {
             names.as_ref(),
             LockAge::AfterReboot,
             /* kill */ None,
-            |dir, runner| files.run_in(dir.path(), runner, promised, limit),
+            |dir, runner| files.run_in(dir.path(), runner, promised.into(), limit),
         )?;
         if !self.checker.oracle.may_end_with(&seen.verdict, promised) {
             // It may have needed an operation that the recorder refuses, or more time.

@@ -114,6 +114,9 @@ pub struct TestReport {
     /// The same for the recording of the recovery, to which `second_crash` refers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recovery_file: Option<String>,
+    /// The file with [`TestResult::whole_output`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub output_file: Option<String>,
     /// The file for `--resume`, if the search was stopped.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resume_file: Option<String>,
@@ -280,6 +283,7 @@ impl TestReport {
         self.integrity |= other.integrity;
         self.wall_s = self.wall_s.max(other.wall_s);
         (self.recording_file, self.recovery_file, self.resume_file) = (None, None, None);
+        self.output_file = None;
         for (texts, more) in [
             (&mut self.not_exercised, other.not_exercised),
             (&mut self.warnings, other.warnings),
@@ -325,6 +329,8 @@ pub struct TestResult<'a> {
     pub report: TestReport,
     /// If the search was stopped: what the next one needs to go on.
     pub resume: Option<Resume>,
+    /// All that the check prints on the crash of each finding. It is empty unless the report has only a part of that.
+    pub whole_output: Vec<u8>,
 }
 
 impl TestResult<'_> {

@@ -18,6 +18,9 @@ pub struct Resume {
     /// The crashes after which the next run has passed.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) next_runs: BTreeMap<String, Pass>,
+    /// The check has read a file that it seemed to ignore, so the crash points among its writes count.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) skips_nothing: bool,
 }
 
 /// How the run after a crash has passed. The names are part of the stored format.
@@ -46,13 +49,15 @@ impl Resume {
             checkpoint,
             wall,
             next_runs,
+            skips_nothing: self.skips_nothing,
         }
     }
 
-    pub(crate) fn note(&self) -> Option<String> {
+    /// `reused_runs`: how many of the `next_runs` the later search has not repeated.
+    pub(crate) fn note(&self, reused_runs: u64) -> Option<String> {
         let verdicts = self.checkpoint.verdicts();
         let states = plural(verdicts, "state");
-        let and_runs = match self.next_runs.len() as u64 {
+        let and_runs = match reused_runs {
             0 => String::new(),
             runs => format!(" and {} after a crash", plural(runs, "run")),
         };

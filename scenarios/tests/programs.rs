@@ -5,6 +5,7 @@
 
 mod acks;
 mod blind;
+mod checked_runs;
 mod diagnoses;
 mod disks;
 mod earlier_reports;
@@ -16,6 +17,7 @@ mod hidden;
 mod home;
 mod isolation;
 mod kills;
+mod large_files;
 mod later_saves;
 mod memory;
 mod network;

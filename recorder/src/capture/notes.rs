@@ -107,12 +107,7 @@ impl Note {
     pub fn is_routine(self) -> bool {
         matches!(
             self,
-            Note::Ptrace
-                | Note::ExtendedAttribute
-                | Note::Home
-                | Note::IoUring
-                | Note::Survivors
-                | Note::Ack
+            Note::Ptrace | Note::ExtendedAttribute | Note::Home | Note::IoUring | Note::Survivors
         )
     }
 }

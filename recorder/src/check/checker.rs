@@ -154,14 +154,24 @@ impl<'a> Checker<'a> {
         )
     }
 
-    /// `--integrity` accepts a state that is right for fewer acknowledgements.
     fn of_oracle(&self, disk: &SimFs, interval: usize, cache: Cache) -> Result<Verdict, Halt> {
-        let verdict = self.oracle.check(disk, interval, cache)?;
+        self.with_integrity(interval, |interval| {
+            self.oracle.check(disk, interval, cache)
+        })
+    }
+
+    /// `--integrity` accepts a state that is right for fewer acknowledgements.
+    pub fn with_integrity(
+        &self,
+        interval: usize,
+        check: impl Fn(usize) -> Result<Verdict, Halt>,
+    ) -> Result<Verdict, Halt> {
+        let verdict = check(interval)?;
         for earlier in (0..interval).take_while(|_| verdict.is_err() && self.explore.integrity) {
             if !self.budget.has_time() {
                 return Err(Halt::Stopped);
             }
-            if self.oracle.check(disk, earlier, cache)?.is_ok() {
+            if check(earlier)?.is_ok() {
                 return Ok(Ok(()));
             }
         }

@@ -3,14 +3,15 @@
 
 mod trial;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
-use afterimage_disk::disk::SimFs;
+use afterimage_disk::__private::entries_at;
+use afterimage_disk::disk::{Entry, Kind, SimFs};
 use afterimage_disk::explain::CheckRequest;
 
 use super::changed::{Stamps, hash_of};
@@ -19,7 +20,7 @@ use super::observe::Observation;
 use super::oracle::{Caveats, Halt, unless_halted};
 use super::runner::Method;
 use super::state_dir::StateDir;
-use super::states::{Slot, StateFiles};
+use super::states::{Acks, Slot, StateFiles};
 use super::verdicts::Verdicts;
 use super::{Budget, Check, CheckRunner, Checking, Explore, LockAge, ProgramRun, Trouble, View};
 use crate::lock;
@@ -50,11 +51,14 @@ pub(crate) struct Executor<'a> {
     has_timed_out: AtomicBool,
     /// The first check that the sandbox has refused, and what it was called.
     refused: OnceLock<(&'static str, Refusal)>,
+    /// By path, the only contents with which the check is expected to open a file: see `unread`.
+    unread: Mutex<BTreeMap<String, Vec<Kind>>>,
+    has_read_unfinished: AtomicBool,
 }
 
 /// What a check has done with one state. The paths are relative.
 pub(crate) struct Uses {
-    pub has_passed: bool,
+    pub seen: Observation,
     /// All paths, if the opened files are not known.
     pub read: BTreeSet<String>,
     pub changed: BTreeSet<String>,
@@ -130,6 +134,8 @@ impl<'a> Executor<'a> {
             slow_checks: AtomicU64::new(0),
             has_timed_out: AtomicBool::new(false),
             refused: OnceLock::new(),
+            unread: Mutex::default(),
+            has_read_unfinished: AtomicBool::new(false),
         })
     }
 
@@ -187,8 +193,8 @@ impl<'a> Executor<'a> {
         }
         let limit = self.explore.check_limit.min(self.explore.time / 4);
         let entries = tmpdir::visible_entries(disk);
-        let (seen, _) =
-            self.with_slot(|slot| self.files.run(slot, disk, &entries, acknowledged, limit))?;
+        let acks = Acks::from(acknowledged);
+        let (seen, _) = self.with_slot(|slot| self.files.run(slot, disk, &entries, acks, limit))?;
         Ok(Some(seen))
     }
 
@@ -200,14 +206,63 @@ impl<'a> Executor<'a> {
             let dir = self.files.write(slot, disk, &entries)?;
             let before = Stamps::of(&dir);
             let (seen, opened) =
-                (self.files).run_written(slot, &dir, &entries, acknowledged, limit)?;
+                (self.files).run_written(slot, &dir, &entries, acknowledged.into(), limit)?;
             let is_opened = |id| opened.as_ref().is_none_or(|ids| ids.contains(&id));
             let read = entries.iter().filter(|entry| is_opened(entry.id));
             Ok(Uses {
-                has_passed: seen.verdict.is_ok(),
+                seen,
                 read: read.map(|entry| entry.path.clone()).collect(),
                 changed: before.changed_in(&dir),
             })
+        })
+    }
+
+    pub fn has_time(&self) -> bool {
+        self.budget.has_time()
+    }
+
+    /// From now on, notes if a check opens the file at `path` with other contents than it has in `whole`.
+    pub(super) fn expect_unread(&self, whole: &SimFs, path: &str) {
+        let kinds = entries_at(whole, path).into_iter().map(|entry| entry.kind);
+        lock(&self.unread)
+            .entry(path.to_owned())
+            .or_default()
+            .extend(kinds);
+    }
+
+    /// Whether a check has done that.
+    pub fn has_read_unfinished(&self) -> bool {
+        self.has_read_unfinished.load(Ordering::Relaxed)
+    }
+
+    /// `opened`: `None` if it may be any file.
+    fn note_reads(&self, entries: &[Entry], opened: Option<&[u64]>) {
+        let unread = lock(&self.unread);
+        let is_unexpected = |entry: &Entry| {
+            (unread.get(&entry.path)).is_some_and(|whole| !whole.contains(&entry.kind))
+                && opened.is_none_or(|ids| ids.contains(&entry.id))
+        };
+        (self.has_read_unfinished).fetch_or(entries.iter().any(is_unexpected), Ordering::Relaxed);
+    }
+
+    /// Runs the check once more for all that it prints, if it fails and a report may have only a part of that.
+    pub fn whole_output(
+        &self,
+        disk: &SimFs,
+        acknowledged: usize,
+    ) -> Result<Option<Vec<u8>>, Trouble> {
+        let is_wanted = self.files.has_long_failure.load(Ordering::Relaxed);
+        let limit = self.budget.limit_of_repeat(self.explore.check_limit);
+        let Some(limit) = limit.filter(|_| is_wanted) else {
+            return Ok(None);
+        };
+        let entries = tmpdir::visible_entries(disk);
+        self.with_slot(|slot| {
+            let (seen, _) = self
+                .files
+                .run(slot, disk, &entries, acknowledged.into(), limit)?;
+            let output = seen.verdict.is_err().then(|| slot.runner.whole_output());
+            output.transpose().map_err(Trouble::Play)
         })
     }
 
@@ -243,7 +298,10 @@ impl<'a> Executor<'a> {
         }
         // inotify does not see `stat`, which is all that `test -s FILE` does. This run
         // decides the verdict, so it takes place even if the time is up.
-        let (all, limit) = (self.files.printed.len(), self.explore.check_limit);
+        let (all, limit) = (
+            Acks::from(self.files.printed.len()),
+            self.explore.check_limit,
+        );
         let no_files = &SimFs::new(/* seed */ 1);
         let (seen, _) = self.with_slot(|slot| self.files.run(slot, no_files, &[], all, limit))?;
         Ok(seen.verdict.is_ok() || seen.timeout().is_some())
@@ -294,12 +352,13 @@ impl<'a> Executor<'a> {
 
     /// Runs a check beside the others, or alone if they may disturb it. A repeat always runs alone,
     /// so that no finding comes from a clash between checks.
-    pub fn observe(
+    pub fn observe<'l>(
         &self,
         disk: &SimFs,
-        acknowledged: usize,
+        acknowledged: impl Into<Acks<'l>>,
         cache: Cache,
     ) -> Result<Observation, Halt> {
+        let acknowledged = self.files.simplified(acknowledged.into());
         let run = |company| self.run(disk, acknowledged, cache, company);
         if self.explore.options.jobs <= 1 {
             return Ok(run(Company::Alone)?);
@@ -334,7 +393,7 @@ impl<'a> Executor<'a> {
     /// Observes a state that the search has not asked for, and has therefore not allowed time for.
     pub fn observe_in_time(&self, disk: &SimFs, cache: Cache) -> Result<Observation, Halt> {
         if !self.budget.has_time() {
-            let context = (0_usize, disk.attributes_hash());
+            let context = (Acks::from(0), disk.attributes_hash());
             let known = lock(&self.verdicts).get(&tmpdir::visible_entries(disk), context);
             return known.filter(|_| cache == Cache::Use).ok_or(Halt::Stopped);
         }
@@ -363,7 +422,7 @@ impl<'a> Executor<'a> {
     fn run(
         &self,
         disk: &SimFs,
-        acknowledged: usize,
+        acknowledged: Acks<'_>,
         cache: Cache,
         company: Company,
     ) -> Result<Observation, Trouble> {
@@ -395,6 +454,7 @@ impl<'a> Executor<'a> {
                 Err(_) => (),
             }
         }
+        self.note_reads(&entries, opened.as_deref());
         if seen.verdict.is_err() {
             self.files.may_use_files.store(true, Ordering::Relaxed);
         }

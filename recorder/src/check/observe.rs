@@ -16,6 +16,7 @@ mod lines;
 mod next_run;
 mod oracle;
 mod output;
+mod owed;
 mod times;
 mod unfinished;
 

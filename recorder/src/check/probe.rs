@@ -3,10 +3,8 @@
 //! A check that works rejects the initial files once a save is acknowledged, and the files of that
 //! first save once another is. It also rejects files that are spoiled. Several lines are tried, because the program may delete what it has saved.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use afterimage_disk::__private::{
-    SAVES_MAX, Spoiled, changed_paths, ignored_kind, kind_of, saves_only_names,
+    Save, Spoiled, changed_paths, ignored_kind, saves_of_each_kind, saves_only_names,
 };
 use afterimage_disk::disk::{Kind, Profile, SimFs};
 use afterimage_disk::recording::{finished, quoted};
@@ -66,10 +64,7 @@ fn ignored_kind_of_line(
     recording: &Recording,
 ) -> Result<Option<Omission>, Trouble> {
     let lines = Vec::from_iter(recording.printed());
-    if lines.iter().all(|line| kind_of(line) == kind_of(lines[0])) {
-        return Ok(None);
-    }
-    let probed = lines_of_each_kind(&lines);
+    let probed = saves_of_each_kind(&lines);
     let disk = prepare(recording, Profile::EXT4_ORDERED).map_err(Trouble::Play)?;
     let mut player = Player::new(recording, &disk).map_err(Trouble::Play)?;
     let (mut saves, mut before_saves) = (Vec::new(), Vec::new());
@@ -85,28 +80,19 @@ fn ignored_kind_of_line(
         let before = std::mem::replace(&mut before, disk.fork());
         if probed[saves.len()] == printed {
             let [old, new] = [&before, &disk].map(tmpdir::visible_entries);
-            saves.push((lines[printed], changed_paths(&old, &new)));
+            saves.push(Save {
+                text: lines[printed],
+                paths: changed_paths(&old, &new),
+                disk: disk.fork(),
+            });
             before_saves.push(before);
         }
         printed += 1;
     }
-    let ignored = ignored_kind(&saves, |save| {
-        executor.accepts(&before_saves[save], probed[save] + 1)
+    let ignored = ignored_kind(&saves, |save, files| {
+        executor.accepts(files.unwrap_or(&before_saves[save]), probed[save] + 1)
     })?;
-    Ok(ignored.map(|save| Omission::IgnoresKind(quoted(saves[save].0))))
-}
-
-/// The indexes of the first lines, and of the first of each kind that recurs, wherever it begins.
-pub(super) fn lines_of_each_kind(lines: &[&str]) -> Vec<usize> {
-    let mut kinds: BTreeMap<String, Vec<usize>> = BTreeMap::new();
-    for (index, line) in lines.iter().enumerate() {
-        kinds.entry(kind_of(line)).or_default().push(index);
-    }
-    let recurring = kinds.into_values().filter(|members| members.len() > 1);
-    let of_kinds = recurring.flat_map(|members| members.into_iter().take(PROBED_LINES_MAX));
-    Vec::from_iter(BTreeSet::from_iter(
-        of_kinds.chain(0..lines.len().min(SAVES_MAX)),
-    ))
+    Ok(ignored.map(|save| Omission::IgnoresKind(quoted(saves[save].text))))
 }
 
 /// The gap, if the check of a program without lines accepts that both the old and the new files are gone.

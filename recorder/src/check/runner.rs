@@ -3,7 +3,7 @@
 
 use std::ffi::OsString;
 use std::fs::File;
-use std::io;
+use std::io::{self, Read, Seek};
 use std::os::fd::AsFd;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
@@ -27,6 +27,8 @@ use crate::supervisor::Supervisor;
 use crate::sys::now;
 use crate::temp_files::{Kill, Restored, TempFile};
 use crate::{home, mount, tmpdir};
+
+const WHOLE_OUTPUT_MAX: u64 = 16 << 20;
 
 /// What is run on each state.
 #[derive(Clone)]
@@ -65,6 +67,8 @@ pub(crate) struct CheckRunner<'a> {
     /// What a command finds of a killed program outside of its directory.
     temp_files: Vec<TempFile>,
     temp_file_age: LockAge,
+    /// What the latest command has printed. Its errors are in the last file.
+    outputs: Vec<File>,
     pub(super) job: Job,
 }
 
@@ -82,6 +86,7 @@ impl<'a> CheckRunner<'a> {
             server: None,
             temp_files: Vec::new(),
             temp_file_age: LockAge::AfterReboot,
+            outputs: Vec::new(),
             job,
         }
     }
@@ -179,6 +184,22 @@ impl<'a> CheckRunner<'a> {
         };
         let verdict = verdict.map_err(|failure| failure.map(masked));
         Ok(Observation { verdict, output })
+    }
+
+    /// How much the latest command has printed where it prints its errors.
+    pub(super) fn error_bytes(&self) -> io::Result<u64> {
+        let errors = self.outputs.last();
+        errors.map_or(Ok(0), |errors| Ok(errors.metadata()?.len()))
+    }
+
+    /// All that the latest command has printed, up to [`WHOLE_OUTPUT_MAX`] for each stream.
+    pub(super) fn whole_output(&mut self) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        for output in &mut self.outputs {
+            output.rewind()?;
+            output.take(WHOLE_OUTPUT_MAX).read_to_end(&mut bytes)?;
+        }
+        Ok(bytes)
     }
 
     /// Runs the tested program on the files in `dir`, isolated like a check.
@@ -282,7 +303,7 @@ impl<'a> CheckRunner<'a> {
     }
 
     fn command(
-        &self,
+        &mut self,
         mut command: Command,
         input: &File,
         dir: &Path,
@@ -290,7 +311,7 @@ impl<'a> CheckRunner<'a> {
     ) -> io::Result<Verdict> {
         let supervisor = self.prepare(&mut command, self.seen(dir));
         let mut output = self.output_file()?;
-        self.in_view(dir, |mount| {
+        let verdict = self.in_view(dir, |mount| {
             let streams = [input.as_fd(), output.as_fd(), output.as_fd()];
             wait(
                 supervisor.spawn(&command, streams, mount)?,
@@ -298,12 +319,14 @@ impl<'a> CheckRunner<'a> {
                 limit,
                 failure_or,
             )
-        })
+        })?;
+        self.outputs = vec![output];
+        Ok(verdict)
     }
 
     /// `seen`: the path at which the observer sees `dir`.
     fn observer(
-        &self,
+        &mut self,
         observer: &Observer<'_>,
         dir: &Path,
         seen: &Path,
@@ -324,6 +347,7 @@ impl<'a> CheckRunner<'a> {
                 failure_with,
             )
         })?;
+        self.outputs = vec![output.try_clone()?, errors.try_clone()?];
         let mut output = match &verdict {
             // It may have printed without end.
             Err(failure) if failure.is_timeout => Output::default(),

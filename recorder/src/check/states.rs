@@ -2,6 +2,7 @@
 
 #![allow(clippy::disallowed_methods)] // A check reads real files.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -20,6 +21,9 @@ use crate::recording::{Recording, Rights};
 use crate::scratch::access::{Right, admit};
 use crate::scratch::{ScratchDir, mode_for_copies};
 
+/// About the length of a line of output.
+const LINE_BYTES: u64 = 80;
+
 pub(crate) struct StateFiles<'a> {
     pub(super) root: ScratchDir,
     /// Every line that the program printed.
@@ -33,6 +37,21 @@ pub(crate) struct StateFiles<'a> {
     pub(super) has_opened: AtomicBool,
     /// Whether the check has failed, has used a directory, or may have done so unobserved.
     pub(super) may_use_files: AtomicBool,
+    /// Whether a failed check has printed clearly more than its message.
+    pub(super) has_long_failure: AtomicBool,
+}
+
+/// The lines that a check is told of: so many of the recorded run, and then those of a next run.
+#[derive(Clone, Copy, Hash)]
+pub(crate) struct Acks<'l> {
+    pub first: usize,
+    pub later: &'l [Vec<u8>],
+}
+
+impl From<usize> for Acks<'_> {
+    fn from(first: usize) -> Self {
+        Acks { first, later: &[] }
+    }
 }
 
 /// The resources for checking one state at a time.
@@ -61,6 +80,7 @@ impl<'a> StateFiles<'a> {
             states: AtomicU64::new(0),
             has_opened: AtomicBool::new(false),
             may_use_files: AtomicBool::new(false),
+            has_long_failure: AtomicBool::new(false),
         })
     }
 
@@ -69,22 +89,48 @@ impl<'a> StateFiles<'a> {
         Trouble::LayOut { dir, source }
     }
 
-    /// Runs the check on the files in `dir`, with the first `acknowledged` printed lines.
+    /// The same lines, as those of the recorded run if they are. They then share its verdicts.
+    pub(super) fn simplified<'l>(&self, acks: Acks<'l>) -> Acks<'l> {
+        if self.printed_bytes[acks.first..].starts_with(acks.later) {
+            return Acks::from(acks.first + acks.later.len());
+        }
+        acks
+    }
+
+    /// Runs the check on the files in `dir`.
     pub fn run_in(
         &self,
         dir: &Path,
         runner: &mut CheckRunner<'_>,
-        acknowledged: usize,
+        acknowledged: Acks<'_>,
         limit: Duration,
     ) -> Result<Observation, Trouble> {
-        let lines = self.printed_bytes[..acknowledged].iter();
+        let lines = self.printed_bytes[..acknowledged.first]
+            .iter()
+            .chain(acknowledged.later);
         let lines: Vec<&[u8]> = lines.flat_map(|line| [&**line, b"\n"]).collect();
         let acks = self.root.path().join(format!("{}.acks", runner.job.number));
         // The previous check may have changed more than its bytes. If it stays, the next call fails.
         let _ = fs::remove_file(&acks);
         let written = File::create_new(&acks).and_then(|mut file| file.write_all(&lines.concat()));
         written.map_err(|source| self.cannot_write(source))?;
-        runner.run(dir, &acks, &self.printed[..acknowledged], limit)
+        let later = acknowledged
+            .later
+            .iter()
+            .map(|line| String::from_utf8_lossy(line).into_owned());
+        let mut printed = Cow::from(&self.printed[..acknowledged.first]);
+        for line in later {
+            printed.to_mut().push(line);
+        }
+        let seen = runner.run(dir, &acks, &printed, limit)?;
+        if let Err(failure) = &seen.verdict
+            && !failure.is_timeout
+            && runner.error_bytes().map_err(Trouble::Play)?
+                > failure.message.len() as u64 + LINE_BYTES
+        {
+            self.has_long_failure.store(true, Ordering::Relaxed);
+        }
+        Ok(seen)
     }
 
     /// Writes a state out, and returns its directory.
@@ -112,7 +158,7 @@ impl<'a> StateFiles<'a> {
         slot: &mut Slot<'_>,
         disk: &SimFs,
         entries: &[Entry],
-        acknowledged: usize,
+        acknowledged: Acks<'_>,
         limit: Duration,
     ) -> Result<(Observation, Option<Vec<u64>>), Trouble> {
         let dir = self.write(slot, disk, entries)?;
@@ -125,7 +171,7 @@ impl<'a> StateFiles<'a> {
         slot: &mut Slot<'_>,
         dir: &Path,
         entries: &[Entry],
-        acknowledged: usize,
+        acknowledged: Acks<'_>,
         limit: Duration,
     ) -> Result<(Observation, Option<Vec<u64>>), Trouble> {
         // Directories are watched only until it is clear that the check uses them.

@@ -113,7 +113,7 @@ pub(super) struct Judge<'a, 'c> {
     pub checker: &'a Checker<'c>,
     pub recording: &'a Recording,
     pub explore: &'a Explore,
-    pub rerunner: Rerunner<'a, 'c>,
+    pub rerunner: Rerunner<'a, 'c, 'c>,
     pub runs: &'a mut Runs,
     /// For the runs on a crash state.
     pub lock_age: LockAge,
@@ -175,8 +175,7 @@ impl<'a> Judge<'a, '_> {
             Verdict::Stopped => return Err(Stop::OutOfTime),
             _ => return Ok(Outcome::FailsCheck),
         }
-        if state.is_only_unsynced {
-            self.after_crash(state, /* round */ 0)?;
+        if state.is_only_unsynced && self.after_crash(state, /* round */ 0)?.has_succeeded {
             return Ok(Outcome::Passed(Pass::SameFiles));
         }
         let origins = self.origins(state)?;

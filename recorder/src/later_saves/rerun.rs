@@ -14,7 +14,7 @@ use super::leftovers::{Files, files_of};
 use super::sample::{Sampled, Tear};
 use super::{Stop, reference};
 use crate::check::{Checker, Executor, Explore, LockAge, NextRun, ProgramRun, Trouble, View};
-use crate::faults::{Point, Saves, moments};
+use crate::faults::{Moment, Point, Saves, moments};
 use crate::omission::Omission;
 use crate::recording::{End, Recording};
 use crate::state_recorder::{Recorded, StateRecorder};
@@ -34,27 +34,33 @@ pub(super) enum Ending {
 pub(super) struct SavingLines {
     pub first: usize,
     pub last: usize,
+    /// No line changes the data, so both are the last line.
+    pub are_idle: bool,
 }
 
 impl SavingLines {
-    /// `None` if the program prints nothing. If no line changes the data, the last one is taken.
+    /// `None` if the program prints nothing.
     pub fn of(checker: &Checker<'_>, recording: &Recording) -> Result<Option<Self>, Stop> {
         let all = recording.printed().count();
         if all == 0 {
             return Ok(None);
         }
         let data = |acknowledged| view(checker, reference(checker, acknowledged));
-        let find_change = |lines: &mut dyn Iterator<Item = usize>| -> Result<usize, Stop> {
+        let find_change = |lines: &mut dyn Iterator<Item = usize>| -> Result<Option<usize>, Stop> {
             for line in lines {
                 if !data(line)?.has_data_of(&data(line - 1)?) {
-                    return Ok(line);
+                    return Ok(Some(line));
                 }
             }
-            Ok(all)
+            Ok(None)
         };
         let first = find_change(&mut (1..=all))?;
         let last = find_change(&mut (1..=all).rev())?;
-        Ok(Some(SavingLines { first, last }))
+        Ok(Some(SavingLines {
+            first: first.unwrap_or(all),
+            last: last.unwrap_or(all),
+            are_idle: first.is_none(),
+        }))
     }
 }
 
@@ -73,19 +79,18 @@ impl Start<'_> {
 
     /// The number of the recorded run's events that the new recording begins with.
     fn earlier_events(&self) -> usize {
-        // A recording can't continue with files that the run does not get.
-        let is_in_tmpdir = |path: &str| tmpdir::contains(path) && path != tmpdir::NAME;
-        let gets_all = self.temp_files().is_some()
-            || !self
-                .disk
-                .entries()
-                .iter()
-                .any(|entry| is_in_tmpdir(&entry.path));
+        let gets_all = self.temp_files().is_some() || !has_temp_files(self.disk);
         let kill = self
             .crash
             .filter(|state| state.tear == Tear::None && gets_all);
         kill.map_or(0, |state| state.crash.at)
     }
+}
+
+/// A recording can't continue with those files, unless the run gets them.
+fn has_temp_files(disk: &SimFs) -> bool {
+    let is_in_tmpdir = |path: &str| tmpdir::contains(path) && path != tmpdir::NAME;
+    disk.entries().iter().any(|entry| is_in_tmpdir(&entry.path))
 }
 
 /// A run of the program on a state.
@@ -116,15 +121,15 @@ impl Rerun {
     }
 }
 
-pub(super) struct Rerunner<'a, 'c> {
+pub(super) struct Rerunner<'a, 'c, 'e> {
     checker: &'a Checker<'c>,
-    executor: &'a Executor<'c>,
+    executor: &'a Executor<'e>,
     recording: &'a Recording,
     explore: &'a Explore,
     program: &'a [OsString],
     /// `None` if the program prints nothing.
     saving_lines: Option<SavingLines>,
-    states: StateRecorder<'a, 'c>,
+    states: StateRecorder<'a, 'e>,
 }
 
 /// One process, with its recording.
@@ -134,11 +139,12 @@ struct Attempt {
     recorded: NextRun,
 }
 
-impl<'a, 'c> Rerunner<'a, 'c> {
+impl<'a, 'c, 'e> Rerunner<'a, 'c, 'e> {
+    /// `executor` starts the program, so its check must be no closure.
     pub fn new(
         checker: &'a Checker<'c>,
+        executor: &'a Executor<'e>,
         recording: &'a Recording,
-        explore: &'a Explore,
         program: &'a [OsString],
         saving_lines: Option<SavingLines>,
     ) -> Result<Self, Stop> {
@@ -148,7 +154,6 @@ impl<'a, 'c> Rerunner<'a, 'c> {
             let allowed = memory.allow_whole(recording.byte_count());
             allowed.map_err(|why| unrecorded(why.to_string()))?;
         }
-        let executor = executor_of(checker);
         // A recording may be explored where nothing can be recorded.
         let states = StateRecorder::new(recording, executor, Recorded::Program)
             .map_err(|why| unrecorded(why.to_string()))?;
@@ -156,10 +161,10 @@ impl<'a, 'c> Rerunner<'a, 'c> {
             checker,
             executor,
             recording,
-            explore,
+            explore: checker.explore,
             program,
             saving_lines,
-            states: states.expect("an observer is no closure"),
+            states: states.expect("the executor runs commands"),
         })
     }
 
@@ -182,7 +187,7 @@ impl<'a, 'c> Rerunner<'a, 'c> {
         let overrun = overrun.ok_or(Stop::OutOfTime)?;
         let allowed = limit.min(budget.left().saturating_add(overrun));
         let has_timed_out = |run: &ProgramRun| run.end == Some(End::Stopped);
-        let mut attempt = self.attempt(from, allowed)?;
+        let mut attempt = self.attempt(from, from.earlier_events(), allowed)?;
         let mut first_exit = None;
         if retries && !self.has_succeeded(&attempt.run) && !has_timed_out(&attempt.run) {
             let left = self.endings(&attempt)?.remove(0).disk;
@@ -191,7 +196,11 @@ impl<'a, 'c> Rerunner<'a, 'c> {
                 disk: &left,
                 ..*from
             };
-            attempt = self.attempt(&again, allowed.saturating_sub(first.duration))?;
+            attempt = self.attempt(
+                &again,
+                again.earlier_events(),
+                allowed.saturating_sub(first.duration),
+            )?;
             attempt.run.duration += first.duration;
             first_exit = Some(first.ending);
         }
@@ -209,14 +218,37 @@ impl<'a, 'c> Rerunner<'a, 'c> {
         Ok((rerun, attempt.recorded))
     }
 
+    /// The recording of a kill and of the run after it. `None` unless that run succeeds.
+    pub fn after_kill(&mut self, killed: &Moment) -> Result<Option<NextRun>, Stop> {
+        if has_temp_files(&killed.disk) {
+            return Ok(None);
+        }
+        let start = Start {
+            disk: &killed.disk,
+            lock_age: LockAge::AfterReboot,
+            crash: None,
+        };
+        let limit = self.explore.check_limit.min(self.checker.budget.left());
+        let attempt = self.attempt(&start, killed.at, limit)?;
+        if attempt.run.end == Some(End::Stopped) {
+            return Err(Stop::OutOfTime);
+        }
+        Ok(self.has_succeeded(&attempt.run).then_some(attempt.recorded))
+    }
+
     fn has_succeeded(&self, run: &ProgramRun) -> bool {
         let is_usual = |end: &End| *end == End::Exit(0) || *end == self.recording.end;
         let end = run.end.as_ref();
         end.is_some_and(|end| *end != End::Stopped && is_usual(end))
     }
 
-    fn attempt(&mut self, from: &Start<'_>, limit: Duration) -> Result<Attempt, Stop> {
-        let earlier_events = from.earlier_events();
+    /// `earlier_events`: see [`Start::earlier_events`].
+    fn attempt(
+        &mut self,
+        from: &Start<'_>,
+        earlier_events: usize,
+        limit: Duration,
+    ) -> Result<Attempt, Stop> {
         let names = (earlier_events > 0).then(|| FileNames::at(self.recording, earlier_events));
         let (program, recording) = (self.program, self.recording);
         let ((run, seen_at), changes) = self.executor.alone(|| {
@@ -336,7 +368,7 @@ pub(super) fn view(checker: &Checker<'_>, disk: &SimFs) -> Result<View, Stop> {
     executor_of(checker).view(disk)?.ok_or(Stop::OutOfTime)
 }
 
-fn executor_of<'a, 'c>(checker: &'a Checker<'c>) -> &'a Executor<'c> {
+pub(super) fn executor_of<'a, 'c>(checker: &'a Checker<'c>) -> &'a Executor<'c> {
     let executor = checker.oracle.executor();
-    executor.expect("an observer is a command")
+    executor.expect("an observer or a written check is run")
 }

@@ -161,7 +161,7 @@ pub(crate) fn restart_beside_leftovers(
 }
 
 /// The program, unless the user wants no further run. An error says why it can't run.
-fn runnable<'c>(
+pub(super) fn runnable<'c>(
     recording: &Recording,
     checking: &'c Checking,
 ) -> Result<Option<&'c [OsString]>, String> {
@@ -225,7 +225,7 @@ fn leftovers(
 }
 
 /// The number of events after which the program turns away from the entry that it creates at `creation`.
-fn filled_at(recording: &Recording, path: &str, creation: usize) -> usize {
+pub(super) fn filled_at(recording: &Recording, path: &str, creation: usize) -> usize {
     let mut files = BTreeSet::from_iter(recording.events[creation].op.file());
     let fills = |event: &&Event| match &event.op {
         Op::Create {

@@ -19,7 +19,7 @@ const NAMES_PER_LEVEL: usize = 4;
 /// Paths with the same identity are taken to have the same effect on the next run.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Identity {
-    /// The program uses this name in several saves.
+    /// The program creates this name more than once.
     Name(String),
     /// The role, and how many transient entries with it the same save has created before.
     Place(String, usize),

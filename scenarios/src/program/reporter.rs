@@ -11,6 +11,7 @@ use afterimage_disk::numbers::grouped;
 use afterimage_recorder::__private::{Inputs, ReplayCommand, Runner, Stage, TextOptions};
 use afterimage_recorder::recording::Recording;
 use afterimage_recorder::{Outcome, TestError, TestReport, TestResult, Trouble};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::junit::{SUITE, write_junit};
 use super::resume::{Definition, ResumeFile};
@@ -121,6 +122,9 @@ impl Reporter<'_> {
             text_options(args.verbose, &replay_command).render(report)
         )?;
         let mut print = |line: String| writeln!(outputs.out, "{}", safe_for_logs(&line));
+        if let Some(file) = &report.output_file {
+            print(format!("The check's whole output: {file}"))?;
+        }
         if let Some(file) = &report.resume_file {
             print(format!(
                 "To continue the search, add: --resume {}",
@@ -162,6 +166,19 @@ impl Reporter<'_> {
         let stem = file.with_extension("recovery");
         let recovery = recovery.map(|it| save_under_own_name(&it.recording, &stem));
         report.recovery_file = recovery.and_then(if_saved).map(text);
+        if !result.whole_output.is_empty() {
+            // Another check of the same recording must not replace it.
+            let path =
+                file.with_extension(format!("{:08x}.log", xxh3_64(&result.whole_output) as u32));
+            match Sink::file(&path) {
+                Ok(sink) => {
+                    report.output_file = sink.write(&result.whole_output).then(|| text(path));
+                }
+                Err(error) => {
+                    crate::out::print_error(&format!("the check's output was not kept: {error}"));
+                }
+            }
+        }
         if let Some(search) = result.resume.take().filter(|_| !report.complete) {
             let (options, args) = (self.options, self.args);
             let saved = ResumeFile::dependencies(self.earlier, inputs, options, args).and_then(

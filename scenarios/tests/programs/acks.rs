@@ -28,6 +28,7 @@ fn data_that_may_belong_to_earlier_lines_is_a_blind_gap() {
         ("+saved +saved +db_flushed db_closed", "db flushed"),
         ("+saved +saved +closed", "closed"),
         ("+saved +closed bye", "closed"),
+        ("+INFO_saved +INFO_closed", "INFO closed"),
         ("saved +flushed saved +flushed", "flushed"),
     ] {
         let program = printing(words);
@@ -55,7 +56,8 @@ fn lines_that_leave_no_doubt_need_no_option() {
         "+put +deleted +put",
         "+commit changed +commit changed",
         "+4fa1 +b77c",
-        "+saved_alice +saved_bob",
+        "0 +1 +2",
+        "+saved saved +saved",
     ] {
         test(&printing(words), ONLY_FIRST_RUN, 0);
     }
@@ -74,6 +76,56 @@ fn a_line_may_name_its_data() {
         let program = format!("{}; {}", save("echo user alice", "alice"), save(data, line));
         test(&shell("cat log", &program), ONLY_FIRST_RUN, status);
     }
+}
+
+#[test]
+fn data_must_not_arrive_in_a_batch_or_after_the_line_that_names_it() {
+    require!(recorder());
+    // Each step is the records that are saved, and the line that follows.
+    let steps = |steps: &[(&str, &str)]| {
+        let steps = steps.iter().map(|(records, line)| match *records {
+            "" => format!("echo {line}"),
+            _ => {
+                let save = REPLACE.replace("echo new", &format!("printf '%s\\n' {records}"));
+                format!("{save}; echo {line}")
+            }
+        });
+        shell("cat log", &Vec::from_iter(steps).join("\n"))
+    };
+    let idle = ("", "saved");
+    let (alice, dave) = (("alice", "saved alice"), ("dave", "saved dave"));
+    let bob_is_late = [alice, ("", "saved bob"), ("bob eve", "saved eve"), dave];
+    for late in [
+        &[idle, ("a b", "saved")][..],
+        &[idle, ("a b", "saved"), idle, ("c d", "saved")],
+        &[("a", "put"), idle, ("b", "saved"), ("c", "put")],
+        &bob_is_late,
+    ] {
+        let (text, _) = test(&steps(late), ONLY_FIRST_RUN, 3);
+        assert_has(&text, &["(blind): durability"]);
+    }
+    for in_time in [
+        &[("a b", "saved"), idle, ("c d", "saved")][..],
+        &[alice, ("bob", "saved bob")],
+        &[alice, ("", "saved nothing"), dave],
+    ] {
+        test(&steps(in_time), ONLY_FIRST_RUN, 0);
+    }
+}
+
+#[test]
+fn data_that_vanishes_and_comes_back_is_a_finding_unless_a_line_deletes_it() {
+    require!(recorder());
+    let program = |line: &str| {
+        let hide = format!("data=$(cat log); : > t; mv t log; sync log .; echo {line}");
+        let save = "{ echo \"$data\"; echo new; } > t; sync t; mv t log; sync .; echo saved";
+        shell("cat log", &format!("for i in 1 2; do {hide}; {save}; done"))
+    };
+    let (text, _) = test(&program("compacting"), ONLY_FIRST_RUN, 3);
+    assert_has(&text, &["gone at the line \"compacting\"", "--ack"]);
+    let saved = format!("{ONLY_FIRST_RUN} --ack saved");
+    test(&program("compacting"), &saved, 1);
+    test(&program("cleared"), &format!("{saved} --ack cleared"), 0);
 }
 
 #[test]

@@ -89,6 +89,37 @@ fn a_check_must_verify_each_kind_of_line() {
 }
 
 #[test]
+fn a_kind_of_line_may_have_any_keys_and_share_a_file() {
+    require!(recorder());
+    let shell = Shell::new();
+    let put = "put() { echo $2 > t; sync t; mv t $1; sync .; }";
+    let write = |each: &str| {
+        let saves = format!("for key in alice b07e; do {each}; done");
+        shell.script("program", &format!("#!/bin/sh\n{put}\n{saves}\n"));
+    };
+    let save =
+        |kind: &str| format!("put latest {kind}$key; put {kind}-$key $key; echo {kind} $key");
+    let check = |kinds: &str, verify: &str| {
+        let each = format!("grep -E '^({kinds})' $2 | while read kind key");
+        shell.script(
+            "check",
+            &format!("#!/bin/sh\n{each}; do {verify} || exit; done\n"),
+        );
+        "--check ./check --no-later-saves"
+    };
+    let own_file = "grep -qx $key $1/$kind-$key";
+    write(&format!("{}; {}", save("user"), save("order")));
+    assert_blind(&shell, check("user", own_file), "./program", "order alice");
+    assert_sees(&shell, check("user|order", own_file), "./program");
+    let observe = "--no-later-saves --observe 'cat user*; true'";
+    assert_blind(&shell, observe, "./program", "order alice");
+    // A compaction adds no data, but its files are needed.
+    write("put log $key; echo user $key; put table-$key $key; put log -; echo compacted");
+    let anywhere = "cat $1/* | grep -qx $key";
+    assert_sees(&shell, check("user", anywhere), "./program");
+}
+
+#[test]
 fn a_check_must_read_its_directory() {
     require!(recorder());
     let shell = Shell::new();

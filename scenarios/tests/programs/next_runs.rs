@@ -50,6 +50,52 @@ fn a_recovery_is_killed_before_the_next_save() {
 }
 
 #[test]
+fn an_early_line_hides_no_damage_from_a_test_of_integrity() {
+    require!(recorder());
+    let early = |is_old: &str| {
+        let shell = wiping(is_old);
+        let program = shell.read("program").replace("; echo saved", "");
+        shell.script("program", &program.replace("ln log", "echo saved; ln log"));
+        shell
+    };
+    second_crash(&early("true"), "--integrity");
+    test(&early("true"), OBSERVE, 3);
+    let integrity = format!("{OBSERVE} --integrity");
+    test(&early("! [ old -ef log ]"), &integrity, 0);
+}
+
+#[test]
+fn a_program_must_start_on_a_save_that_a_kill_has_left_unsynced() {
+    require!(recorder());
+    // No other crash leaves two records, because the first run's last save is its close.
+    let program = |refused: u32| {
+        let start = format!("[ $(wc -l < log) != {refused} ] || exit 1");
+        let add = "echo new >> log; sync log; echo saved";
+        shell(
+            "grep -aE '^(old|new)$' log",
+            &format!("{start}; {add}; {add}"),
+        )
+    };
+    let options = format!("{OBSERVE} --profile btrfs");
+    let (_, report) = test(&program(2), &options, 1);
+    assert_eq!(report["later_saves"]["findings"][0]["kind"], "no-restart");
+    test(&program(0), &options, 0);
+}
+
+#[test]
+fn the_report_names_the_saves_and_the_lines_that_it_leaves_out() {
+    require!(recorder());
+    let saves = |count: u32| {
+        let program = format!("for i in $(seq {count}); do {REPLACE}; echo saved; done");
+        shell("cat log", &program)
+    };
+    let (text, _) = test(&saves(3), &format!("{OBSERVE} --ack saved"), 0);
+    assert_has(&text, &["repeat the operations", "(--ack): saved"]);
+    let (text, _) = test(&saves(1), OBSERVE, 0);
+    assert_has(&text, &["!repeat the operations", "!--ack"]);
+}
+
+#[test]
 fn what_a_killed_run_has_not_synced_is_still_unsynced() {
     require!(recorder());
     let show = "for i in $(seq 2 $(wc -l < log)); do echo \"$i: $(cat blob$i)\"; done; cat log";

@@ -28,7 +28,7 @@ impl Shell {
     }
 
     #[allow(clippy::disallowed_methods)] // A real file.
-    fn read(&self, name: &str) -> String {
+    pub(super) fn read(&self, name: &str) -> String {
         fs::read_to_string(self.path().join(name)).expect(name)
     }
 }

@@ -96,6 +96,10 @@ impl<'a, 'c> NextRunCheck<'a, 'c> {
     /// A line that reads like a save counts even if it adds nothing: the program may have found the
     /// data in the page cache. But the first run's own greetings may read like that too.
     fn count_greetings(&self, first: &Recording, saving: Range<usize>) -> Result<usize, Halt> {
+        // The first run's lines stand for no data, so those of this run excuse no loss.
+        if saving.is_empty() && first.printed().next().is_some() {
+            return Ok(self.run.recording.printed().count() - self.earlier_lines);
+        }
         if AckTexts::of(first).are_given() {
             return Ok(0);
         }

@@ -105,7 +105,7 @@ impl<'a> Oracle<'a> for Observing<'a> {
         let mut caveats = self.executor.caveats();
         caveats.left_out.extend(lock(&self.doubts).iter().cloned());
         caveats.left_out.extend(late_data(&self.observer));
-        caveats.left_out.extend(self.lines_without_data());
+        caveats.left_out.extend(self.lines_without_data()?);
         if !self.observer.accepts_in_between && self.has_kill_in_between(findings)? {
             let hint = "a kill leaves a state that the program passes through between two \
                 acknowledgements. If it makes several commits per printed line, or prints its lines \
@@ -256,16 +256,18 @@ impl<'a> Observing<'a> {
     }
 
     /// The printed lines at which the observer shows nothing new.
-    fn lines_without_data(&self) -> Option<Omission> {
+    fn lines_without_data(&self) -> Result<Option<Omission>, Trouble> {
         let all = self.observer.marks.len() as u64 - 2;
         if all > 0 && self.is_constant.load(Ordering::Relaxed) {
-            return Some(Omission::ShowsNoChange);
+            return Ok(Some(Omission::ShowsNoChange));
         }
-        if let Some(line) = unshown_line(&self.observer).or_else(|| unshown_kind(&self.observer)) {
-            return Some(Omission::UnshownSave(quoted(line)));
+        if let Some(line) =
+            unshown_line(&self.observer).or(unshown_kind(&self.observer, &self.executor)?)
+        {
+            return Ok(Some(Omission::UnshownSave(quoted(line))));
         }
         let idle = idle_lines(&self.observer) as u64;
-        (idle > 0).then_some(Omission::IdleLines { idle, all })
+        Ok((idle > 0).then_some(Omission::IdleLines { idle, all }))
     }
 
     /// Whether `--in-between` would accept a kill among these findings.

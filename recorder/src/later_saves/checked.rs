@@ -1,0 +1,211 @@
+//! Crashes the program's next run in a test with a written check.
+//!
+//! Such a check was written for a single run, and may reject what any second one does. So a failure counts
+//! only if the next run passes after a *twin* of its kill, which leaves the same data: the kill before a
+//! transient entry is created, or after a sync that the first kill has prevented.
+
+use std::collections::BTreeSet;
+
+use afterimage_disk::__private::kind_of;
+use afterimage_disk::explain::{self, CheckError, CheckRequest, Crash, Progress, StateChecker};
+use afterimage_disk::explore::Level;
+use afterimage_disk::recording::{Outline, role};
+
+use super::Stop;
+use super::rerun::{Rerunner, executor_of};
+use super::restarts::{filled_at, runnable};
+use super::search::{NewSaves, search_saves};
+use super::transient::Transients;
+use crate::check::{Acks, Cache, Check, Checker, Checking, Executor, NextRun, Trouble};
+use crate::faults::moment;
+use crate::recording::{Op, Recording};
+use crate::recovery::Recovery;
+use crate::report::LaterSaveStart;
+
+/// So many kills of either kind are tried for each level of the search.
+const KILLS_PER_LEVEL: usize = 4;
+
+/// The numbers of events before two kills.
+struct Twins {
+    kill: usize,
+    twin: usize,
+    /// What only the first leaves, in words.
+    leaves: String,
+}
+
+enum Outcome {
+    Passed,
+    Failed(Box<Recovery>),
+    /// The check rejects the kill itself, or the program fails on its files.
+    Untried,
+}
+
+/// Returns the first next run that fails, and adds the kills whose next run had a verdict to `starts`.
+pub(super) fn crash_next_runs(
+    checker: &Checker<'_>,
+    recording: &Recording,
+    checking: &Checking,
+    starts: &mut Vec<LaterSaveStart>,
+) -> Result<Option<Recovery>, Trouble> {
+    let (explore, budget) = (checker.explore, checker.budget);
+    let options = explore.options;
+    let mut kills = kills(recording, options.level);
+    kills.retain(|twins| options.shard.has(twins.kill));
+    let Ok(Some(program)) = runnable(recording, checking) else {
+        return Ok(None);
+    };
+    if kills.is_empty() || !budget.has_time() {
+        return Ok(None);
+    }
+    let mut search = |executor: &Executor<'_>| {
+        let mut rerunner = Rerunner::new(checker, executor, recording, program, None)?;
+        let failed = first_failure(checker, recording, &mut rerunner, &kills, starts)?;
+        rerunner.end()?;
+        Ok(failed)
+    };
+    let searched = if let Check::Function(_) = explore.check {
+        let restart = Check::Restart(program.to_vec());
+        search(&Executor::of_check(
+            &restart, explore, checking, recording, budget,
+        )?)
+    } else {
+        search(executor_of(checker))
+    };
+    match searched {
+        Ok(failed) => Ok(failed),
+        // The report says in any case that the saves after a crash are up to the check.
+        Err(Stop::OutOfTime | Stop::LeftOut(_)) => Ok(None),
+        Err(Stop::Trouble(trouble)) => Err(trouble),
+    }
+}
+
+fn first_failure(
+    checker: &Checker<'_>,
+    recording: &Recording,
+    rerunner: &mut Rerunner<'_, '_, '_>,
+    kills: &[Twins],
+    starts: &mut Vec<LaterSaveStart>,
+) -> Result<Option<Recovery>, Stop> {
+    let mut after = |at: &usize| after_kill(checker, recording, rerunner, *at);
+    for Twins { kill, twin, leaves } in kills {
+        let failed = match after(kill)? {
+            Outcome::Passed => None,
+            Outcome::Failed(run) if matches!(after(twin)?, Outcome::Passed) => Some(*run),
+            Outcome::Failed(_) | Outcome::Untried => continue,
+        };
+        starts.push(LaterSaveStart {
+            crash: Crash::kill(checker.explore.options.profile, *kill).to_string(),
+            what: format!("a kill that leaves {leaves}"),
+        });
+        if failed.is_some() {
+            return Ok(failed);
+        }
+    }
+    Ok(None)
+}
+
+/// One for each transient entry, and for the first sync of each kind of file.
+fn kills(recording: &Recording, level: Level) -> Vec<Twins> {
+    let max = KILLS_PER_LEVEL * level.number() as usize;
+    let transients = Transients::of(recording, level);
+    let mut identities = BTreeSet::new();
+    let created = transients.created.iter();
+    let created = created.filter(|(path, _)| identities.insert(transients.identity(path)));
+    let beside_leftovers = created.map(|&(path, event)| Twins {
+        kill: filled_at(recording, path, event),
+        twin: event,
+        leaves: path.to_owned(),
+    });
+    let outline = Outline::of(recording);
+    let mut roles = BTreeSet::new();
+    let before_syncs = (1..recording.events.len()).filter_map(|event| {
+        let (op, path) = (&recording.events[event].op, &outline.steps[event].path);
+        let is_new = matches!(op, Op::Sync { .. } | Op::SyncDir { .. }) && roles.insert(role(path));
+        is_new.then(|| Twins {
+            kill: event,
+            twin: event + 1,
+            leaves: format!("{} unsynced", if path.is_empty() { "." } else { path }),
+        })
+    });
+    (beside_leftovers.take(max).chain(before_syncs.take(max))).collect()
+}
+
+fn after_kill(
+    checker: &Checker<'_>,
+    recording: &Recording,
+    rerunner: &mut Rerunner<'_, '_, '_>,
+    at: usize,
+) -> Result<Outcome, Stop> {
+    let profile = checker.explore.options.profile;
+    let killed = moment(recording, profile, at).map_err(Trouble::Play)?;
+    if !checker.budget.has_time() {
+        return Err(Stop::OutOfTime);
+    }
+    let of_kill = (checker.oracle).check(&killed.disk, killed.acknowledged, Cache::Use);
+    if !matches!(
+        checker.conclude(&killed.disk, of_kill)?,
+        explain::Verdict::Pass
+    ) {
+        return Ok(Outcome::Untried);
+    }
+    let Some(run) = rerunner.after_kill(&killed)? else {
+        return Ok(Outcome::Untried);
+    };
+    let check = LaterCheck::new(checker, recording, &run);
+    let (crash, mut gaps) = (Crash::kill(profile, at), BTreeSet::new());
+    let failed = search_saves(checker, &crash, &run, NewSaves::of(&run), &check, &mut gaps)?;
+    Ok(failed.map_or(Outcome::Passed, |run| Outcome::Failed(Box::new(run))))
+}
+
+/// Gives the check the lines of both runs.
+struct LaterCheck<'a, 'c> {
+    first: &'a Checker<'c>,
+    earlier_lines: usize,
+    /// The next run's lines, without those that are unlike any of the first run: a recovery may print its own.
+    lines: Vec<Vec<u8>>,
+    /// For each of those, its index among the lines of both runs.
+    indexes: Vec<usize>,
+}
+
+impl<'a, 'c> LaterCheck<'a, 'c> {
+    fn new(first: &'a Checker<'c>, recording: &Recording, run: &NextRun) -> Self {
+        let kind = |line: &str| kind_of(line.split_whitespace().next().unwrap_or_default());
+        let kinds = BTreeSet::from_iter(recording.printed().map(kind));
+        let earlier_lines = run.earlier_lines();
+        let all = run.recording.printed().zip(run.recording.printed_bytes());
+        let known = (all.enumerate().skip(earlier_lines))
+            .filter(|(_, (line, _))| kinds.contains(&kind(line)));
+        let (indexes, lines) = known.map(|(index, (_, bytes))| (index, bytes)).unzip();
+        LaterCheck {
+            first,
+            earlier_lines,
+            lines,
+            indexes,
+        }
+    }
+}
+
+impl StateChecker for LaterCheck<'_, '_> {
+    fn check(&self, request: &CheckRequest<'_>) -> Result<explain::Verdict, CheckError> {
+        let executor = executor_of(self.first);
+        let verdict = self.first.with_integrity(request.acknowledged, |count| {
+            let first = count.min(self.earlier_lines);
+            let acks = Acks {
+                first,
+                later: &self.lines[..count - first],
+            };
+            Ok(executor
+                .observe(request.disk, acks, Cache::of(request))?
+                .verdict)
+        });
+        Ok(self.first.conclude(request.disk, verdict)?)
+    }
+
+    fn acknowledged(&self, _events: usize, printed: usize) -> usize {
+        printed.min(self.earlier_lines) + self.indexes.partition_point(|index| *index < printed)
+    }
+
+    fn go_on(&self, _progress: &Progress) -> bool {
+        self.first.budget.has_time()
+    }
+}

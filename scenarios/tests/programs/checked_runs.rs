@@ -1,0 +1,95 @@
+//! A written check also judges the run after a kill. Each wrong program has a correct twin.
+
+use std::os::unix::fs::PermissionsExt;
+
+use afterimage_prerequisites::require;
+use serde_json::json;
+
+use super::Shell;
+use super::reports::assert_has;
+use super::restarts::{REPLACE, shell, test};
+use crate::machine::recorder;
+
+const CHECK: &str = "--check ./check";
+/// The old record is there, and a new one for each line.
+const COUNTS: &str = "grep -q old $1/log && [ $(grep -c new $1/log) -ge $(wc -l < $2) ]";
+
+fn checked(check: &str, program: &str) -> Shell {
+    let shell = shell(":", program);
+    shell.script("check", &format!("#!/bin/sh\n{check}\n"));
+    shell
+}
+
+#[test]
+fn a_recovery_beside_a_leftover_is_crashed() {
+    require!(recorder());
+    let wiping = |is_old: &str| {
+        let wipe = format!("wipe() {{ if {is_old}; then : > old; sync old; fi; rm old; }}");
+        let save = "ln log old; { echo \"$data\"; echo new; } > t; sync t; mv t log; sync .";
+        let start = "data=$(cat log); [ ! -e old ] || wipe";
+        checked(
+            COUNTS,
+            &format!("{wipe}; {start}; {save}; wipe; echo saved"),
+        )
+    };
+    let (text, report) = test(&wiping("true"), CHECK, 1);
+    assert_eq!(report["causes"], json!([]), "{text}");
+    assert_has(&text, &["in the run after a crash, "]);
+    test(&wiping("true"), &format!("{CHECK} --no-later-saves"), 0);
+    let (_, report) = test(&wiping("! [ old -ef log ]"), CHECK, 0);
+    let starts = report["later_saves"]["starts"].to_string();
+    assert_has(&starts, &["a kill that leaves old", "leaves . unsynced"]);
+}
+
+#[test]
+fn what_a_killed_run_has_not_synced_is_still_unsynced() {
+    require!(recorder());
+    let once = |if_found: &str| {
+        let found = format!("if grep -q new log; then {if_found}; echo saved; exit; fi");
+        checked(COUNTS, &format!("{found}; {REPLACE}; echo saved"))
+    };
+    assert_has(
+        &test(&once(":"), CHECK, 1).0,
+        &["in the run after a crash, "],
+    );
+    test(&once(":"), &format!("{CHECK} --integrity"), 0);
+    test(&once("sync ."), CHECK, 0);
+}
+
+#[test]
+fn a_check_that_knows_only_one_run_raises_no_alarm() {
+    require!(recorder());
+    // After a kill between a save and its line, the next run makes it two saves without a line.
+    let at_most_one = "[ $(grep -c new $1/log) -le $(($(wc -l < $2) + 1)) ]";
+    let program = format!("{REPLACE}; echo saved");
+    test(
+        &checked(&format!("{COUNTS} && {at_most_one}"), &program),
+        CHECK,
+        0,
+    );
+    let tidies = format!("if [ -e t ]; then rm t; echo tidied; fi; {program}");
+    test(&checked(COUNTS, &tidies), CHECK, 0);
+}
+
+#[test]
+fn the_whole_output_of_a_long_failure_is_in_a_private_file() {
+    require!(recorder());
+    let program = "echo new >> log; echo saved";
+    let long = checked(&format!("{COUNTS} || {{ seq 100; exit 1; }}"), program);
+    let (text, report) = test(&long, CHECK, 1);
+    let file = report["output_file"].as_str().unwrap();
+    assert_has(&text, &["whole output", file]);
+    let crash = report["causes"][0]["crash"].as_str().unwrap();
+    let lines = String::from_iter((1..=100).map(|line| format!("{line}\n")));
+    assert_eq!(long.read(file), format!("==> --crash {crash} <==\n{lines}"));
+    let mode = long
+        .path()
+        .join(file)
+        .metadata()
+        .unwrap()
+        .permissions()
+        .mode();
+    assert_eq!(mode & 0o077, 0);
+    let short = checked(&format!("{COUNTS} || {{ echo lost; exit 1; }}"), program);
+    assert_eq!(test(&short, CHECK, 1).1["output_file"], json!(null));
+}
