@@ -13,8 +13,8 @@ pub struct Interposer {
     pub locate: fn(&Path) -> Option<(&'static Path, PathBuf)>,
     /// Writes what the calling node has stored into its shared memory maps to its page cache.
     pub write_back_maps: fn(),
-    /// The offsets of those of its pages that the disk had no space for.
-    pub refused_stores: fn() -> Vec<u64>,
+    /// The files and offsets of those of its pages that the disk had no space for.
+    pub refused_stores: fn() -> Vec<[u64; 2]>,
     /// A call that could not be simulated, and that a thread without a simulator has made.
     pub escape_of_worker: fn() -> Option<String>,
     /// Tells, on any thread, the real paths that this thread's mount lets nodes change.
@@ -60,7 +60,7 @@ pub fn write_back_maps() {
     }
 }
 
-pub(crate) fn refused_stores() -> Vec<u64> {
+pub(crate) fn refused_stores() -> Vec<[u64; 2]> {
     INTERPOSER
         .get()
         .map_or_default(|interposer| (interposer.refused_stores)())

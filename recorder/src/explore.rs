@@ -68,7 +68,8 @@ pub fn search_from<'a>(
     let (mut result, has_misjudged) = search_once(recording, explore, checking, earlier, watch)?;
     if has_misjudged && let Some(resume) = &mut result.resume {
         resume.skips_nothing = true;
-    } else if has_misjudged && result.report.crash_findings() == 0 {
+        resume.next_runs.clear();
+    } else if has_misjudged {
         let again = Resume {
             skips_nothing: true,
             ..earlier.clone()

@@ -194,9 +194,8 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
             tested.left_out.insert(Omission::LaterSavesStopped);
         }
         if tested.untested.contains(&Untested::WrittenCheck) && !tested.fails_first_crash {
-            let starts = &mut tested.report.starts;
             tested.failed =
-                checked::crash_next_runs(self.checker, self.recording, self.checking, starts)?;
+                checked::crash_next_runs(self.checker, self.recording, self.checking, &mut tested)?;
         }
         if !tested.with_old_data.is_subset(&tested.with_new_data) {
             tested.left_out.insert(Omission::LaterSavesRepeat);

@@ -187,31 +187,34 @@ fn is_secret(name: &str) -> bool {
     SECRET_WORDS.iter().any(|word| in_capitals.contains(word))
 }
 
-/// What a program takes out of a value, and then sends or prints alone: the password of a URL, also
-/// decoded, and what follows `NAME=` or `--NAME` if that name suggests a secret.
+/// What a program takes out of a value, and then sends or prints alone: the password of a URL, and what
+/// follows `NAME=` or `--NAME` if that name suggests a secret. Each is also decoded as in a URL.
 fn secret_parts(value: &str) -> Vec<String> {
     let mut parts = Vec::new();
     for url in value.split("://").skip(1) {
         let authority = url.split(['/', ' ', '\n']).next().unwrap_or_default();
         let (credentials, _) = authority.rsplit_once('@').unwrap_or_default();
-        let (_, password) = credentials.split_once(':').unwrap_or_default();
-        parts.push(password.to_owned());
-        parts.push(
-            percent_decode_str(password)
-                .decode_utf8_lossy()
-                .into_owned(),
-        );
+        parts.extend(credentials.split_once(':').map(|(_, password)| password));
     }
-    let words = value.split(|letter: char| letter.is_whitespace() || ";&?,".contains(letter));
-    let words = Vec::from_iter(words.filter(|word| !word.is_empty()));
-    let assigned = words.iter().filter_map(|word| word.split_once('='));
-    let options = words.array_windows().map(|[option, next]| (*option, *next));
-    let options = options.filter(|(option, next)| {
-        option.starts_with("--") && !option.contains('=') && !next.starts_with("--")
-    });
-    let secrets = assigned.chain(options).filter(|(name, _)| is_secret(name));
-    parts.extend(secrets.map(|(_, secret)| secret.trim_matches(['"', '\'']).to_owned()));
-    parts
+    let ends_word = |letter: char| letter.is_whitespace() || ";&?,".contains(letter);
+    for (at, sign) in value.match_indices(['=', ' ']) {
+        let (name, rest) = (value[..at].rsplit(ends_word).next(), &value[at + 1..]);
+        let is_option =
+            |name: &str| name.starts_with("--") && !name.contains('=') && !rest.starts_with("--");
+        if name.is_some_and(|name| is_secret(name) && (sign == "=" || is_option(name))) {
+            parts.extend(match rest.strip_prefix(['"', '\'']) {
+                Some(quoted) => quoted.split(&rest[..1]).next(),
+                None => rest.split(ends_word).next(),
+            });
+        }
+    }
+    parts.retain(|part| !["true", "false"].contains(part));
+    let decoded = parts
+        .iter()
+        .map(|part| percent_decode_str(part).decode_utf8_lossy().into_owned());
+    decoded
+        .chain(parts.iter().map(|part| (*part).to_owned()))
+        .collect()
 }
 
 /// The text itself, and as it is quoted in JSON: by us, by Go, which escapes HTML, and by Python, which
@@ -288,6 +291,9 @@ mod tests {
                 "app",
             ),
             ("Server=db;Pwd='hunter2';Timeout=300", "hunter2", "300"),
+            ("Pwd='ab;cdef';allowKeys=true", "ab;cdef", "true"),
+            ("--requirepass 'a b,cdef' --port 6379", "a b,cdef", "6379"),
+            ("https://db/?password=p%40ss&ssl=off", "p@ss", "off"),
             ("--requirepass hunter2 --port 6379", "hunter2", "6379"),
             ("--no-auth --port 6379 --token=hunter2", "hunter2", "--port"),
         ] {

@@ -56,7 +56,10 @@ pub fn refuse_changes<T: Send>(
         if !LOOKUPS.iter().any(|(number, _)| *number == call.number) || call.is_foreign() {
             return own_rules.answer(caller, call);
         }
-        if let Some((lookups, path)) = lookups.as_ref().zip(caller.string(call.args[1])) {
+        // A name below an open directory comes from a listing of real files, such as a test's input.
+        if let Some((lookups, path)) = lookups.as_ref().zip(caller.string(call.args[1]))
+            && call.args[0] as i32 == libc::AT_FDCWD
+        {
             lookups.add(&path);
         }
         None

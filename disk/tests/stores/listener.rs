@@ -37,6 +37,14 @@ fn a_simulated_file_must_not_be_looked_up_on_the_real_disk() {
     );
     looking_for("other").assert();
     looking_for("drafts").assert();
+    let inputs = tempfile::tempdir().unwrap();
+    std::fs::write(inputs.path().join("log"), "").unwrap();
+    let lists = || {
+        for input in std::fs::read_dir(&inputs).unwrap() {
+            assert!(input.unwrap().metadata().unwrap().is_file());
+        }
+    };
+    explore(Explore::new(), lists).assert();
 }
 
 fn assert_needs_allowance(cause: &str) {

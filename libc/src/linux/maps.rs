@@ -82,7 +82,7 @@ impl Mirror {
     }
 
     /// Like Linux, it counts a page as clean even if its write has failed.
-    fn write_back(&mut self, process: &ProcessState) -> io::Result<()> {
+    fn write_back(&mut self, process: &ProcessState, inode: u64) -> io::Result<()> {
         let Some(watch) = &mut self.watch else {
             return Ok(());
         };
@@ -91,7 +91,7 @@ impl Mirror {
             self.mutexes.hide_thread_ids(page, offset);
             if let Err(error) = self.simulated.write_all_at(page, offset) {
                 lock(&process.refused_stores)
-                    .extend((errno_of(&error) == ENOSPC).then_some(offset));
+                    .extend((errno_of(&error) == ENOSPC).then_some([inode, offset]));
                 first_error.get_or_insert(error);
             }
         })?;
@@ -231,8 +231,8 @@ pub(super) fn is_mapped_by(process: &ProcessState, inode: u64, holder: u64) -> b
 }
 
 pub(super) fn write_back(process: &ProcessState) {
-    for mirror in lock(&process.mirrors).0.values_mut() {
-        if let Err(error) = mirror.write_back(process) {
+    for (inode, mirror) in &mut lock(&process.mirrors).0 {
+        if let Err(error) = mirror.write_back(process, *inode) {
             mirror.error = Some(errno_of(&error));
         }
     }
@@ -244,7 +244,7 @@ pub(super) fn write_back_of_node() {
     }
 }
 
-pub(super) fn refused_stores(disk: &Disk) -> Vec<u64> {
+pub(super) fn refused_stores(disk: &Disk) -> Vec<[u64; 2]> {
     lock(&raw::attached::<ProcessState>(disk).refused_stores).clone()
 }
 

@@ -4,6 +4,7 @@
 //!
 //! A command is tried on the whole file and on its first half. It must open neither, and act alike. Should it
 //! open an unfinished version in any state of the search after all, the search is repeated without skipping.
+//! That may depend on the loss of another change. So after any other, the file's first write is searched too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -13,6 +14,7 @@ use afterimage_disk::disk::SimFs;
 use afterimage_disk::explain::{CheckError, CheckRequest, Progress, StateChecker, Verdict};
 use afterimage_disk::fs::File;
 use afterimage_disk::recording::FileNames;
+use afterimage_disk::shard::Shard;
 
 use super::compare::replay;
 use super::{Checker, Executor, Trouble};
@@ -51,7 +53,9 @@ impl UnreadWrites {
             filling.bytes >= BYTES_MIN
                 && (executor.is_some() || filling.only_adds_a_file(*file, recording))
         });
-        let is_off = checker.budget.earlier.is_some_and(|it| it.skips_nothing);
+        // A shard would not learn that the command opens the file in the states of another.
+        let is_off = checker.budget.earlier.is_some_and(|it| it.skips_nothing)
+            || executor.is_some() && checker.explore.options.shard != Shard::ALL;
         if fillings.is_empty() || is_off {
             return Ok(unread);
         }
@@ -62,7 +66,7 @@ impl UnreadWrites {
             batched.extend(disk.has_batch().then_some(at));
         })
         .map_err(Trouble::Play)?;
-        for (_, filling) in fillings {
+        for (file, filling) in fillings {
             if let Some((executor, path)) = executor.zip(filling.path.as_deref()) {
                 let earlier = recording.events[..filling.end()].iter();
                 let lines = earlier.filter(|event| event.op.is_print()).count();
@@ -70,9 +74,19 @@ impl UnreadWrites {
                     continue;
                 }
             }
-            let points = filling.events.iter().map(|event| event + 1);
-            (unread.points).extend(points.filter(|at| *at < recording.events.len()));
-            (unread.paths).insert(filling.path.unwrap_or("a file without a name".into()));
+            let first_write = executor.and(filling.first_write_after_others(file, recording));
+            let skipped = filling
+                .events
+                .iter()
+                .filter(|event| Some(**event) != first_write);
+            let points = skipped
+                .map(|event| event + 1)
+                .filter(|at| *at < recording.events.len());
+            let mut points = points.peekable();
+            if points.peek().is_some() {
+                unread.points.extend(points);
+                (unread.paths).insert(filling.path.unwrap_or("a file without a name".into()));
+            }
         }
         unread.hides_batches = batched.iter().all(|at| unread.points.contains(at));
         Ok(unread)
@@ -137,17 +151,28 @@ impl Filling {
         self.events.last().map_or(0, |last| last + 1)
     }
 
+    /// `None` if the program has changed nothing else before that write.
+    fn first_write_after_others(&self, file: FileId, recording: &Recording) -> Option<usize> {
+        let is_write = |event: &usize| matches!(recording.events[*event].op, Op::Write { .. });
+        let first = self.events.iter().copied().find(is_write)?;
+        let mut earlier = recording.events[..first].iter();
+        (!earlier.all(|event| is_own(&event.op, file))).then_some(first)
+    }
+
     /// Whether old-or-new accepts each state on the way if it accepts those at the creation: a new file
     /// can stand in for an old one, but does no harm.
     fn only_adds_a_file(&self, file: FileId, recording: &Recording) -> bool {
         let is_old = |path: &str| recording.before.iter().any(|old| old.path == path);
-        let is_own =
-            |op: &Op| op.file() == Some(file) || matches!(op, Op::Print { .. } | Op::Mode { .. });
         self.creation.is_some_and(|creation| {
             let mut events = recording.events[creation..self.end()].iter();
-            !self.path.as_deref().is_some_and(is_old) && events.all(|event| is_own(&event.op))
+            !self.path.as_deref().is_some_and(is_old) && events.all(|event| is_own(&event.op, file))
         })
     }
+}
+
+/// Whether it leaves nothing unsynced but changes of this file.
+fn is_own(op: &Op, file: FileId) -> bool {
+    op.file() == Some(file) || matches!(op, Op::Print { .. } | Op::Mode { .. })
 }
 
 /// A crash can undo a rename or a deletion, so only a file that has had a single name is sure to have that one.

@@ -1,8 +1,8 @@
 //! Crashes the program's next run in a test with a written check.
 //!
 //! Such a check was written for a single run, and may reject what any second one does. So a failure counts
-//! only if the next run passes after a *twin* of its kill, which leaves the same data: the kill before a
-//! transient entry is created, or after a sync that the first kill has prevented.
+//! only if the next run passes after the *twins* of its kill, which have the same data: the kill after a sync
+//! that the first has prevented, or those before and after the life of a transient entry, which may commit a save.
 
 use std::collections::BTreeSet;
 
@@ -11,13 +11,14 @@ use afterimage_disk::explain::{self, CheckError, CheckRequest, Crash, Progress, 
 use afterimage_disk::explore::Level;
 use afterimage_disk::recording::{Outline, role};
 
-use super::Stop;
 use super::rerun::{Rerunner, executor_of};
 use super::restarts::{filled_at, runnable};
 use super::search::{NewSaves, search_saves};
 use super::transient::Transients;
+use super::{Stop, Tested};
 use crate::check::{Acks, Cache, Check, Checker, Checking, Executor, NextRun, Trouble};
 use crate::faults::moment;
+use crate::omission::Omission;
 use crate::recording::{Op, Recording};
 use crate::recovery::Recovery;
 use crate::report::LaterSaveStart;
@@ -25,10 +26,10 @@ use crate::report::LaterSaveStart;
 /// So many kills of either kind are tried for each level of the search.
 const KILLS_PER_LEVEL: usize = 4;
 
-/// The numbers of events before two kills.
+/// The numbers of events before a kill, and before its twins.
 struct Twins {
     kill: usize,
-    twin: usize,
+    twins: Vec<usize>,
     /// What only the first leaves, in words.
     leaves: String,
 }
@@ -40,12 +41,12 @@ enum Outcome {
     Untried,
 }
 
-/// Returns the first next run that fails, and adds the kills whose next run had a verdict to `starts`.
+/// Returns the first next run that fails, and adds the kills whose next run had a verdict to the report.
 pub(super) fn crash_next_runs(
     checker: &Checker<'_>,
     recording: &Recording,
     checking: &Checking,
-    starts: &mut Vec<LaterSaveStart>,
+    tested: &mut Tested,
 ) -> Result<Option<Recovery>, Trouble> {
     let (explore, budget) = (checker.explore, checker.budget);
     let options = explore.options;
@@ -54,12 +55,13 @@ pub(super) fn crash_next_runs(
     let Ok(Some(program)) = runnable(recording, checking) else {
         return Ok(None);
     };
-    if kills.is_empty() || !budget.has_time() {
+    if kills.is_empty() {
         return Ok(None);
     }
     let mut search = |executor: &Executor<'_>| {
+        budget.has_time().ok_or(Stop::OutOfTime)?;
         let mut rerunner = Rerunner::new(checker, executor, recording, program, None)?;
-        let failed = first_failure(checker, recording, &mut rerunner, &kills, starts)?;
+        let failed = first_failure(checker, recording, &mut rerunner, &kills, tested)?;
         rerunner.end()?;
         Ok(failed)
     };
@@ -73,7 +75,11 @@ pub(super) fn crash_next_runs(
     };
     match searched {
         Ok(failed) => Ok(failed),
-        // The report says in any case that the saves after a crash are up to the check.
+        Err(Stop::OutOfTime) if !budget.has_time() => {
+            tested.left_out.insert(Omission::LaterSavesStopped);
+            Ok(None)
+        }
+        // The program hangs or can't be recorded. The report says that such saves are up to the check.
         Err(Stop::OutOfTime | Stop::LeftOut(_)) => Ok(None),
         Err(Stop::Trouble(trouble)) => Err(trouble),
     }
@@ -84,16 +90,27 @@ fn first_failure(
     recording: &Recording,
     rerunner: &mut Rerunner<'_, '_, '_>,
     kills: &[Twins],
-    starts: &mut Vec<LaterSaveStart>,
+    tested: &mut Tested,
 ) -> Result<Option<Recovery>, Stop> {
-    let mut after = |at: &usize| after_kill(checker, recording, rerunner, *at);
-    for Twins { kill, twin, leaves } in kills {
+    let mut after =
+        |at: &usize| after_kill(checker, recording, rerunner, *at, &mut tested.left_out);
+    'kills: for Twins {
+        kill,
+        twins,
+        leaves,
+    } in kills
+    {
         let failed = match after(kill)? {
             Outcome::Passed => None,
-            Outcome::Failed(run) if matches!(after(twin)?, Outcome::Passed) => Some(*run),
-            Outcome::Failed(_) | Outcome::Untried => continue,
+            Outcome::Failed(run) => Some(*run),
+            Outcome::Untried => continue,
         };
-        starts.push(LaterSaveStart {
+        for twin in twins.iter().filter(|_| failed.is_some()) {
+            if !matches!(after(twin)?, Outcome::Passed) {
+                continue 'kills;
+            }
+        }
+        tested.report.starts.push(LaterSaveStart {
             crash: Crash::kill(checker.explore.options.profile, *kill).to_string(),
             what: format!("a kill that leaves {leaves}"),
         });
@@ -113,7 +130,10 @@ fn kills(recording: &Recording, level: Level) -> Vec<Twins> {
     let created = created.filter(|(path, _)| identities.insert(transients.identity(path)));
     let beside_leftovers = created.map(|&(path, event)| Twins {
         kill: filled_at(recording, path, event),
-        twin: event,
+        twins: [event]
+            .into_iter()
+            .chain(gone_at(recording, path, event))
+            .collect(),
         leaves: path.to_owned(),
     });
     let outline = Outline::of(recording);
@@ -123,11 +143,22 @@ fn kills(recording: &Recording, level: Level) -> Vec<Twins> {
         let is_new = matches!(op, Op::Sync { .. } | Op::SyncDir { .. }) && roles.insert(role(path));
         is_new.then(|| Twins {
             kill: event,
-            twin: event + 1,
+            twins: vec![event + 1],
             leaves: format!("{} unsynced", if path.is_empty() { "." } else { path }),
         })
     });
     (beside_leftovers.take(max).chain(before_syncs.take(max))).collect()
+}
+
+/// The number of events after which the entry is gone that the event `creation` has made.
+fn gone_at(recording: &Recording, path: &str, creation: usize) -> Option<usize> {
+    let removes = |event: &usize| match &recording.events[*event].op {
+        Op::Unlink { path: gone }
+        | Op::RemoveDir { path: gone }
+        | Op::Rename { from: gone, .. } => gone == path,
+        _ => false,
+    };
+    Some((creation..recording.events.len()).find(removes)? + 1)
 }
 
 fn after_kill(
@@ -135,6 +166,7 @@ fn after_kill(
     recording: &Recording,
     rerunner: &mut Rerunner<'_, '_, '_>,
     at: usize,
+    gaps: &mut BTreeSet<Omission>,
 ) -> Result<Outcome, Stop> {
     let profile = checker.explore.options.profile;
     let killed = moment(recording, profile, at).map_err(Trouble::Play)?;
@@ -152,8 +184,8 @@ fn after_kill(
         return Ok(Outcome::Untried);
     };
     let check = LaterCheck::new(checker, recording, &run);
-    let (crash, mut gaps) = (Crash::kill(profile, at), BTreeSet::new());
-    let failed = search_saves(checker, &crash, &run, NewSaves::of(&run), &check, &mut gaps)?;
+    let crash = Crash::kill(profile, at);
+    let failed = search_saves(checker, &crash, &run, NewSaves::of(&run), &check, gaps)?;
     Ok(failed.map_or(Outcome::Passed, |run| Outcome::Failed(Box::new(run))))
 }
 

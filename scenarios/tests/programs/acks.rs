@@ -108,6 +108,12 @@ fn data_must_not_arrive_in_a_batch_or_after_the_line_that_names_it() {
         &[("a b", "saved"), idle, ("c d", "saved")][..],
         &[alice, ("bob", "saved bob")],
         &[alice, ("", "saved nothing"), dave],
+        &[
+            ("a", "put a"),
+            ("", "put a"),
+            ("b", "put b"),
+            ("c", "got c"),
+        ],
     ] {
         test(&steps(in_time), ONLY_FIRST_RUN, 0);
     }

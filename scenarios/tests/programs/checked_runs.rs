@@ -67,6 +67,15 @@ fn a_check_that_knows_only_one_run_raises_no_alarm() {
         CHECK,
         0,
     );
+    // The leftover commits the save.
+    let intent = "if [ -s pending ]; then echo new >> log; sync log; rm pending; sync .; fi";
+    let intends = format!("{intent}; echo 1 > pending; sync pending .; {intent}; echo saved");
+    let check = format!("{COUNTS} && {at_most_one}");
+    test(
+        &checked(&check, &intends),
+        &format!("{CHECK} --profile btrfs"),
+        0,
+    );
     let tidies = format!("if [ -e t ]; then rm t; echo tidied; fi; {program}");
     test(&checked(COUNTS, &tidies), CHECK, 0);
 }

@@ -82,8 +82,10 @@ fn a_reader_that_looks_at_the_unfinished_file_gets_all_its_states() {
         let (text, _) = test(&replacing(show, 2, "sync"), &options, 1);
         assert_has(&text, &["!not cut"]);
     }
-    // Only a power cut loses the marker, and only half a file then does harm.
-    let show = "if [ -e t ] && [ ! -s marker ]; then case $(cat t | wc -c) in 0 | 131072) ;; *) echo bad;; esac; fi; cksum log";
+    // Only a power cut loses the marker, and only a part of the second write then does harm.
+    let is_harmless = "[ $(($(cat t | wc -c) % 131072)) -le 65536 ]";
+    let show =
+        &format!("if [ -s t ] && [ ! -s marker ]; then {is_harmless} || echo bad; fi; cksum log");
     let program = replacing(show, 2, "sync");
     let script = program
         .read("program")
@@ -91,4 +93,9 @@ fn a_reader_that_looks_at_the_unfinished_file_gets_all_its_states() {
     program.script("program", &script);
     let (text, _) = test(&program, &options, 1);
     assert_has(&text, &["+bad", "!not cut"]);
+    let shard = format!("{options} --shard 0/2");
+    assert_has(
+        &test(&replacing("cksum log", 2, "sync"), &shard, 0).0,
+        &["!not cut"],
+    );
 }

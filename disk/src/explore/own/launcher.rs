@@ -155,8 +155,8 @@ pub struct Launched {
     #[serde(skip)]
     pub downtime_ns: Option<u64>,
     pub has_read_date: bool,
-    /// The offset of each page of a shared memory map that the disk had no space for.
-    pub refused_stores: Vec<u64>,
+    /// The file and the offset of each page of a shared memory map that the disk had no space for.
+    pub refused_stores: Vec<[u64; 2]>,
     /// The threads that may have been deadlocked at its end, without proof.
     pub blocked: Vec<String>,
     /// An estimate that is the same in each run.

@@ -112,8 +112,10 @@ impl ProcessRun {
         let is_fatal = |op: &OpRecord| {
             op.kind == OpKind::Write
                 && op.outcome == OpOutcome::Injected(FaultKind::Enospc)
-                && self.launched.refused_stores.contains(&op.offset)
-                && (op.file).is_some_and(|file| self.point(op.n).disk.is_hole(file, op.offset))
+                && op.file.is_some_and(|file| {
+                    self.launched.refused_stores.contains(&[file, op.offset])
+                        && self.point(op.n).disk.is_hole(file, op.offset)
+                })
         };
         let Some(fatal) = self.ops.iter().position(is_fatal) else {
             return;

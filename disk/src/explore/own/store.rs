@@ -313,7 +313,7 @@ where
 /// Calls `closure` with the module `std_fs` redirected to `fs`.
 fn call(
     fs: &Arc<dyn Fs>,
-    refused_stores: &mut Vec<u64>,
+    refused_stores: &mut Vec<[u64; 2]>,
     closure: &mut dyn FnMut() -> Outcome,
 ) -> Result<(), Stop> {
     let result = on(fs.clone(), || {

@@ -2,7 +2,8 @@
 //! `done` looks just like `working`, `working`, `saved`, so only the user can tell such runs apart.
 //!
 //! The rule: a line that adds no data stays *owed*, unless its kind never stands for data. Data may then
-//! arrive only with lines of the same kind, and no more at once than a save usually adds. The last change
+//! arrive only with lines of the same kind, and no more at once than a save usually adds, until one of
+//! them names its data. The last change
 //! may be a flush at the close, so it needs a kind that has saved before, or a line that names its data.
 //! A kind of line that only ever hides data which the next change brings back may be a message in the
 //! middle of a save.
@@ -25,6 +26,8 @@ struct Line<'a> {
     change: Change<'a>,
     /// The lines of output that are gone.
     removed: Vec<&'a [u8]>,
+    /// Each new line of output has a word of this line that no earlier one has, such as its key.
+    names_data: bool,
 }
 
 /// How the observer's output differs from that at the previous line.
@@ -76,8 +79,10 @@ pub fn owed_data(observer: &Observer<'_>) -> Option<Omission> {
         let other = owed.iter().find(|kind| **kind != line.kind);
         if is_batch || other.is_some_and(|kind| run.are_given || run.kinds[kind].saves > 0) {
             return Some(Omission::SavesAfterLine);
-        } else if other.is_some() || run.may_be_close(index, added) {
+        } else if other.is_some() || run.may_be_close(index) {
             return Some(Omission::UnclearLine(quoted(line.text)));
+        } else if line.names_data {
+            owed.clear();
         }
     }
     run.hiding_line()
@@ -90,7 +95,7 @@ impl<'a> Run<'a> {
         let texts = Vec::from_iter(observer.recording.printed());
         let of_run = Kinds::of(&texts);
         let mut kinds: BTreeMap<Kind<'a>, KindUse> = BTreeMap::new();
-        let mut lines = Vec::new();
+        let (mut lines, mut known) = (Vec::new(), BTreeSet::new());
         for (text, marks) in texts.iter().zip(observer.marks.windows(2)) {
             let seen = marks[0].seen.get().zip(marks[1].seen.get());
             let change = match seen {
@@ -99,6 +104,9 @@ impl<'a> Run<'a> {
                 None => Change::Unobserved,
             };
             let removed = seen.map_or_default(|(before, after)| added_lines(after, before));
+            let own = BTreeSet::from_iter(words(text).filter(|word| known.insert(*word)));
+            let is_named = |new: &&[u8]| has_word(new, |word| own.contains(word));
+            let names_data = matches!(&change, Change::Adds(added) if !added.is_empty() && added.iter().all(is_named));
             let kind = of_run.kind(text);
             let kind_use = kinds.entry(kind).or_default();
             kind_use.lines += 1;
@@ -109,6 +117,7 @@ impl<'a> Run<'a> {
                 kind,
                 change,
                 removed,
+                names_data,
             });
         }
         Some(Run {
@@ -172,19 +181,13 @@ impl<'a> Run<'a> {
         sizes.fold(1, usize::max)
     }
 
-    fn may_be_close(&self, index: usize, added: &[&[u8]]) -> bool {
+    fn may_be_close(&self, index: usize) -> bool {
         let (line, earlier) = (&self.lines[index], &self.lines[..index]);
-        let names_its_data = || {
-            let known = BTreeSet::from_iter(earlier.iter().flat_map(|line| words(line.text)));
-            let own = BTreeSet::from_iter(words(line.text).filter(|word| !known.contains(word)));
-            let is_named = |new: &&[u8]| has_word(new, |word| own.contains(word));
-            !added.is_empty() && added.iter().all(is_named)
-        };
         index == self.last_change
             && !self.are_given
             && self.kinds[&line.kind].saves == 1
             && earlier.iter().any(|other| other.kind != line.kind)
-            && !names_its_data()
+            && !line.names_data
     }
 }
 
