@@ -13,7 +13,7 @@ use afterimage_engine::store::{Report, Store, Ticket};
 use afterimage_engine::{Error, Event, HardState, Index, Op, Step};
 
 use super::data::meta;
-use super::{NODE, Single};
+use super::{NODE, Single, WAIT_REPORTED_LATE};
 use crate::check::on_disk::file_sizes::FileSizes;
 use crate::check::on_disk::stored;
 use crate::check::one_store::files;
@@ -195,18 +195,35 @@ impl Single {
                 .is_some_and(is_short)
     }
 
+    /// Follows a step of the writer, and returns whether it reports a wait that a lack of room explains.
+    /// The writer decides to wait some steps before it says so, and space may return in between.
+    fn waits_for_room(&mut self, step: Step) -> bool {
+        let Some(up) = &mut self.up else { return false };
+        let was_short = std::mem::take(&mut up.may_report_wait);
+        if step == Step::Ran && up.step_may_precede_wait {
+            let may_report_wait = was_short || self.may_keep_room();
+            if let Some(up) = &mut self.up {
+                up.may_report_wait = may_report_wait;
+            }
+        }
+        if step != Step::Stalled {
+            return false;
+        }
+        let is_short = self.may_keep_room();
+        if was_short && !is_short {
+            self.recorder.fault(WAIT_REPORTED_LATE);
+        }
+        was_short || is_short
+    }
+
     pub(super) fn expect_done(&mut self, task: Task, step: Step) {
-        // The writer decides to wait some steps before it says so, and space may return in between.
-        self.attempt_may_keep_room |= task == Task::Writer && self.may_keep_room();
-        let keeps_room =
-            (task, step) == (Task::Writer, Step::Stalled) && self.attempt_may_keep_room;
+        let keeps_room = task == Task::Writer && self.waits_for_room(step);
         self.found_disk_full |= keeps_room;
         let Some(up) = &mut self.up else { return };
         let may_lack_space = keeps_room || (self.found_disk_full && self.attempt_may_fail);
         if task == Task::Writer && step != Step::Ran {
             // The next attempt begins.
             self.attempt_may_fail = self.is_space_limited || up.may_have_lent_reserve();
-            self.attempt_may_keep_room = false;
         }
         let problem = match (task, step) {
             (Task::Writer, Step::Stalled) if !may_lack_space => Some(format!(
@@ -379,6 +396,11 @@ impl Single {
             }
         }
     }
+}
+
+/// A writer that has decided to wait only takes what it can for the reserve, and syncs its earlier groups.
+pub(super) fn may_precede_wait(op: &OpRecord) -> bool {
+    matches!(op.kind, OpKind::Sync | OpKind::SyncDir) || op.path.ends_with("reserve.tmp")
 }
 
 /// A log has no reason to wait while the free space would take a copy of all files, and two more segments.

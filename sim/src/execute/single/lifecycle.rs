@@ -58,7 +58,6 @@ impl Single {
     pub(super) fn open(&mut self) {
         self.incarnation += 1;
         self.found_disk_full = false;
-        self.attempt_may_keep_room = false;
         self.had_io_error = false;
         // If the store had all its reserved space when the disk filled up, it must be able to open.
         let had_reserve = self.reserved.take().is_some();

@@ -20,6 +20,8 @@ mod operate;
 mod resources;
 mod tamper;
 mod tasks;
+#[cfg(test)]
+mod tests;
 mod trial;
 #[cfg(test)]
 mod verify_tests;
@@ -61,6 +63,9 @@ pub(crate) const STEPS_MAX: u32 = 100_000;
 
 /// The kind of fault under which a run counts the saves and installs that its host gives up.
 pub(crate) const ABANDONED: &str = "snapshot-abandoned";
+
+/// The kind of fault under which a run counts a wait for room that is reported after space has returned.
+const WAIT_REPORTED_LATE: &str = "wait-reported-late";
 
 /// Carries out a plan for one store.
 pub(crate) fn run_store(plan: &Plan, options: &RunOptions) -> Outcome {
@@ -123,8 +128,6 @@ struct Single {
     is_space_limited: bool,
     /// The writer's present attempt may have met a full disk or a failure. Only then may it stall.
     attempt_may_fail: bool,
-    /// During that attempt, the disk had too little room for a new segment and a snapshot.
-    attempt_may_keep_room: bool,
     /// The operations that an injected error has failed so far.
     failed_ops: u64,
     armed_enospc: ArmedEnospc,
@@ -185,7 +188,6 @@ impl Single {
             had_io_error: false,
             is_space_limited: false,
             attempt_may_fail: false,
-            attempt_may_keep_room: false,
             failed_ops: 0,
             armed_enospc: ArmedEnospc::default(),
             checks_causes: false,
@@ -259,6 +261,9 @@ impl Single {
                 armed_kill.count(&op);
             }
             self.note_failure(&op);
+            if let Some(up) = &mut self.up {
+                up.step_may_precede_wait = expectations::may_precede_wait(&op);
+            }
             self.expect_roll(&op);
             if let Some(ledger) = &mut self.ledger {
                 ledger.follow(&op);

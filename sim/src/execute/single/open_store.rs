@@ -27,6 +27,10 @@ pub(super) struct OpenStore {
     pub slot_sequence: u64,
     /// The writer is about to add a group to its segment.
     pub begins_append: bool,
+    /// The latest step has ended with an operation that the writer may do after deciding to wait.
+    pub step_may_precede_wait: bool,
+    /// The writer was short of room at such a step, and has taken only such steps since.
+    pub may_report_wait: bool,
     /// An injected error has failed a file operation of this process.
     pub has_failed_operation: bool,
     /// The last batch that asked for a sync. It may still wait for space.
@@ -65,6 +69,8 @@ impl OpenStore {
             readers: Readers::default(),
             slot_sequence: 0,
             begins_append: false,
+            step_may_precede_wait: false,
+            may_report_wait: false,
             entry_bytes: BTreeMap::new(),
             hinted: Index(0),
             last_synced: 0,
@@ -112,6 +118,7 @@ impl OpenStore {
 
     /// Does at most one file operation of a task.
     pub fn step(&mut self, task: Task) -> Result<Step> {
+        self.step_may_precede_wait = false;
         let step = self.driver.step(task);
         // Other tasks, such as the cleaner, stay in the background and wait for more work.
         let can_end = matches!(task, Task::Save | Task::Install | Task::Reader);
