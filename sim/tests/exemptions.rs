@@ -146,3 +146,18 @@ fn a_planned_error_excuses_no_later_lack_of_space() {
         assert_eq!(verdict(&plan, Some(bug)), "fail(store-obeys)", "{bug}");
     }
 }
+
+#[test]
+fn a_doubt_that_was_never_saved_is_counted_and_its_witnesses_repeat_it() {
+    let file = include_str!("../../seeds/clearance-before-the-doubt-is-saved.toml");
+    assert!(faults_without(file, &[]).contains(&"doubt-not-saved"));
+    // Without the second crash, the member keeps its doubt.
+    assert!(!faults_without(file, &[18]).contains(&"doubt-not-saved"));
+
+    let plan = file.parse::<StoredPlan>().unwrap().plan;
+    let options = RunOptions::default().traced(Detail::Story);
+    let trace = Runner::new(None).run_with(&plan, options).trace.unwrap();
+    let of_n2 = trace.lines().filter(|line| line.contains(" n2 "));
+    let notices = of_n2.filter(|line| line.contains("remembers more"));
+    assert_eq!(notices.count(), 2, "{trace}");
+}

@@ -286,6 +286,63 @@ fn a_witness_may_take_only_the_late_word_that_was_sent_in_doubt() {
     (restarts(&doubting).takes(2, 1, None)).breaks("witness-heeded");
 }
 
+/// n1 has lost 1/2..3 in a rollback, and does not know.
+fn rolled_back() -> Observed {
+    (committed().takes(2, 1, None).is_rolled_back())
+        .starts(2)
+        .opens(None, in_term_1("1/1"))
+}
+
+/// The others commit a new entry, and the leader lowers n1's doubt of its votes.
+fn is_cleared(doubting: &Observed) -> Observed {
+    doubting
+        .then(|it| it.append(2, "1/4").durable(2, 4))
+        .then(|it| it.append(3, "1/1..4").durable(3, 4).committed(2, 4, 1))
+        .is_told(1, RepairFact::Doubts(Some(Doubt::Entries(at(4)))))
+}
+
+#[test]
+fn a_cleared_member_may_forget_its_doubt_only_until_it_begins_to_save_it() {
+    let cleared = is_cleared(&rolled_back().is_told(1, RepairFact::Doubts(Some(Doubt::Votes))));
+    let writes = |file| cleared.then(|it| it.disk(2, OpKind::Write, file, 0, OpOutcome::Ok));
+    let restarts = |run: &Observed, doubt| run.starts(3).opens(doubt, in_term_1("1/1"));
+    for unsaved in [cleared.clone(), writes("raft/hardstate")] {
+        let forgotten = restarts(&unsaved, None);
+        forgotten.passes();
+        assert!(forgotten.repair().open_lacks_unsaved_doubt);
+    }
+    for file in ["raft/member", "raft/member.tmp", "raft/damaged-1-member"] {
+        restarts(&writes(file), None).breaks("loss-admitted");
+    }
+    let remembered = restarts(&cleared, Some(Doubt::Entries(at(4))));
+    remembered.passes();
+    assert!(!remembered.repair().open_lacks_unsaved_doubt);
+    assert!(!rolled_back().repair().open_lacks_unsaved_doubt);
+}
+
+#[test]
+fn a_doubt_that_an_open_has_reported_counts_as_saved() {
+    let doubting = rolled_back()
+        .starts(3)
+        .opens(Some(Doubt::Votes), in_term_1("1/1"));
+    let restarts = |doubt| (is_cleared(&doubting).starts(4)).opens(doubt, in_term_1("1/1"));
+    restarts(Some(Doubt::Votes)).passes();
+    restarts(None).breaks("loss-admitted");
+}
+
+#[test]
+fn an_unsaved_doubt_excuses_no_further_loss_and_no_deaf_witness() {
+    let cleared = is_cleared(&rolled_back().is_told(1, RepairFact::Doubts(Some(Doubt::Votes))));
+    let opens = |found| cleared.starts(3).opens(None, found);
+    opens(voted(empty(), 1, None)).breaks("loss-admitted");
+    let forgotten = opens(in_term_1("1/1"));
+    forgotten.takes(2, 1, None).breaks("witness-heeded");
+    forgotten
+        .is_told(1, RepairFact::Doubts(Some(Doubt::Votes)))
+        .takes(2, 1, None)
+        .passes();
+}
+
 #[test]
 fn an_empty_disk_excuses_no_open_and_explains_one_doubt() {
     let doubting = (Observed::repairing().is_told(1, RepairFact::BeginsEmpty)).starts(2);

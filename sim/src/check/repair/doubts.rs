@@ -15,6 +15,7 @@ impl MemberModel {
     fn forgets_after(&mut self, incarnation: u64) {
         self.gaps.retain(|gap| gap.resumed <= incarnation);
         self.noticed.clear();
+        self.may_lack_notice = false;
         self.lost_doubts.lose_after(incarnation);
         self.opponents.short_runs = 0;
         self.remembers_from = self.incarnation + 1;
@@ -103,6 +104,7 @@ impl RepairCheck {
         member.word.durable_term = contents.hard_state.term;
         member.lost_doubts.opens(doubt == Some(Doubt::Votes));
         let back_to = member.silently_back_to.take();
+        let may_lack_notice = std::mem::take(&mut member.may_lack_notice);
         let has_less =
             lost.is_some() || contents.snapshot_index() < store.snapshot_index() || doubt.is_some();
         // Without damage, the other checkers demand that nothing is lost.
@@ -128,6 +130,7 @@ impl RepairCheck {
             let says = doubt.map_or("nothing".to_owned(), |it| format!("only that it {it}"));
             return breaks(RuleId::LossAdmitted, format!("it {lost}, and says {says}"));
         }
+        self.open_lacks_unsaved_doubt = may_lack_notice && member.lost > doubt && !is_silent;
         member.has_gone_back |= is_silent;
         if is_silent {
             let bound = match doubt {

@@ -108,7 +108,10 @@ impl RepairCheck {
                 let is_silent = self.member(id).silently_back_to.is_some() || self.loses_writes(id);
                 self.forks
                     .opens(id, contents, is_silent || doubt == Some(Doubt::Votes));
+                self.open_lacks_unsaved_doubt = false;
                 let has_lost = self.opened(id, doubt, contents, model);
+                // An open finds its doubt on the disk, or saves it there.
+                self.member(id).is_notice_unsaved = false;
                 self.open_has_lost = has_lost == Ok(true);
                 has_lost?;
             }

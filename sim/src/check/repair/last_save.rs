@@ -8,6 +8,11 @@ use crate::disk::{FaultKind, OpKind, OpOutcome, OpRecord};
 /// So many failed operations may prevent the save.
 const REFUSALS_MAX: u32 = 2;
 
+/// A damaged file gets a second name, which the record may have.
+pub(super) fn is_on_member_file(op: &OpRecord) -> bool {
+    op.path.trim_end_matches(".tmp").ends_with("member")
+}
+
 #[derive(Clone, Default)]
 pub(super) struct LastSave {
     /// A fault of this incarnation may have prevented or undone every save.
@@ -35,8 +40,7 @@ impl LastSave {
     #[inline]
     pub fn observe(&mut self, op: &OpRecord) {
         use FaultKind::{Erofs, Lost, Misdirected, Short};
-        // A damaged file gets a second name, which the record may have.
-        let is_member = || op.path.trim_end_matches(".tmp").ends_with("member");
+        let is_member = || is_on_member_file(op);
         match op.outcome {
             OpOutcome::Injected(Erofs | Misdirected) => self.hinder(),
             OpOutcome::Injected(Lost) if is_member() => self.refusals = REFUSALS_MAX,

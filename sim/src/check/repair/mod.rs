@@ -38,7 +38,7 @@ use afterimage_engine::{Event, HardState, Index, NodeId, Term};
 
 pub(crate) use self::facts::RepairFact;
 use self::forks::Forks;
-use self::last_save::LastSave;
+use self::last_save::{LastSave, is_on_member_file};
 use self::lost_doubts::LostDoubts;
 use self::new_files::NewFiles;
 use self::opponents::Opponents;
@@ -89,6 +89,8 @@ pub(crate) struct RepairCheck {
     pub is_loss_accepted: bool,
     /// The latest open has lost data, so the other checkers must begin anew with its store.
     pub open_has_lost: bool,
+    /// The latest open has admitted too little, which only a restart before a save of the doubt excuses.
+    pub open_lacks_unsaved_doubt: bool,
     /// The first violation of a rule of `opponents`. Those rules also hold outside the fault model.
     pub needless_caution: Option<Finding>,
 }
@@ -127,6 +129,8 @@ struct MemberModel {
     noticed: Vec<Gap>,
     /// It has not begun to write its file `member` since then.
     is_notice_unsaved: bool,
+    /// A restart since its last open has made those losses unnoticed again.
+    may_lack_notice: bool,
     /// Of this incarnation, and of all earlier ones.
     word: Word,
     earlier_word: Word,
@@ -174,6 +178,7 @@ impl MemberModel {
             && self.doubt.is_some()
             && self.lost.is_some();
         if self.barred.take().is_some() || is_forgotten {
+            self.may_lack_notice |= !noticed.is_empty();
             self.gaps.extend(noticed);
         } else if self.doubt == Some(Doubt::Votes) {
             // The end of its doubt may have just become durable.
@@ -448,7 +453,7 @@ impl RepairCheck {
         let member = self.member(id);
         member.last_save.observe(op);
         member.is_notice_unsaved =
-            member.is_notice_unsaved && !(op.kind == OpKind::Write && op.path.contains("/member"));
+            member.is_notice_unsaved && !(op.kind == OpKind::Write && is_on_member_file(op));
         match (op.kind, op.outcome) {
             (OpKind::Rename, _) => {
                 let member = self.member(id);

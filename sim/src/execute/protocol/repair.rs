@@ -66,6 +66,9 @@ impl ProtocolRun {
             }
         }
         self.tell_repair(node, RepairFact::Opens(doubt, contents));
+        if self.repair().is_some_and(|it| it.open_lacks_unsaved_doubt) {
+            self.world.recorder.fault("doubt-not-saved");
+        }
         if self.repair().is_some_and(|it| it.open_has_lost) {
             self.world
                 .recorder
