@@ -12,7 +12,7 @@ use super::intact::Intact;
 use super::repair::RepairFact;
 use super::testing::*;
 use super::{DISK_ROLLED_BACK, DISK_WIPED, Exemption, Fact, Observation};
-use crate::disk::{FaultKind, OpKind, OpOutcome};
+use crate::disk::{CrashPoint, FaultKind, OpKind, OpOutcome};
 use crate::model::member::Claim;
 use crate::model::trace::{Contents, TraceEvent};
 
@@ -302,17 +302,43 @@ fn is_cleared(doubting: &Observed) -> Observed {
 }
 
 #[test]
-fn a_cleared_member_may_forget_its_doubt_only_until_it_begins_to_save_it() {
-    let cleared = is_cleared(&rolled_back().is_told(1, RepairFact::Doubts(Some(Doubt::Votes))));
-    let writes = |file| cleared.then(|it| it.disk(2, OpKind::Write, file, 0, OpOutcome::Ok));
+fn a_cleared_member_may_forget_its_doubt_only_until_it_has_saved_it() {
+    let does =
+        |run: &Observed, kind, file, outcome| run.then(|it| it.disk(2, kind, file, 0, outcome));
+    let writes = |run: &Observed, file| does(run, OpKind::Write, file, OpOutcome::Ok);
+    let syncs = |run: &Observed, outcome| does(run, OpKind::Sync, "raft/member", outcome);
+    let saves = |run: &Observed, file| does(&writes(run, file), OpKind::Sync, file, OpOutcome::Ok);
+    let learns =
+        |run: &Observed| is_cleared(&run.is_told(1, RepairFact::Doubts(Some(Doubt::Votes))));
     let restarts = |run: &Observed, doubt| run.starts(3).opens(doubt, in_term_1("1/1"));
-    for unsaved in [cleared.clone(), writes("raft/hardstate")] {
+    let cleared = learns(&rolled_back());
+    let written = writes(&cleared, "raft/member");
+    let after_older_save = syncs(
+        &learns(&writes(&rolled_back(), "raft/member")),
+        OpOutcome::Ok,
+    );
+    for unsaved in [
+        cleared.clone(),
+        saves(&cleared, "raft/hardstate"),
+        syncs(&written, OpOutcome::Crash(CrashPoint::Before)),
+        syncs(&written, OpOutcome::Injected(FaultKind::Eio)),
+        after_older_save.clone(),
+    ] {
         let forgotten = restarts(&unsaved, None);
         forgotten.passes();
         assert!(forgotten.repair().open_lacks_unsaved_doubt);
     }
-    for file in ["raft/member", "raft/member.tmp", "raft/damaged-1-member"] {
-        restarts(&writes(file), None).breaks("loss-admitted");
+    for saved in [
+        saves(&cleared, "raft/member"),
+        saves(&cleared, "raft/damaged-1-member"),
+        syncs(&written, OpOutcome::Crash(CrashPoint::After)),
+        saves(&after_older_save, "raft/member"),
+        saves(
+            &learns(&saves(&rolled_back(), "raft/member")),
+            "raft/member",
+        ),
+    ] {
+        restarts(&saved, None).breaks("loss-admitted");
     }
     let remembered = restarts(&cleared, Some(Doubt::Entries(at(4))));
     remembered.passes();

@@ -190,7 +190,7 @@ impl RepairCheck {
         }
         if doubt == Some(Doubt::Votes) {
             member.noticed = std::mem::take(&mut member.gaps);
-            member.is_notice_unsaved = !member.noticed.is_empty();
+            member.notice_save.set_pending(!member.noticed.is_empty());
             member.lost_doubts.doubts_votes(member.incarnation);
         }
         if doubt == Some(Doubt::Votes) && !self.is_loss_accepted {

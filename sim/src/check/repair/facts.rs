@@ -111,7 +111,7 @@ impl RepairCheck {
                 self.open_lacks_unsaved_doubt = false;
                 let has_lost = self.opened(id, doubt, contents, model);
                 // An open finds its doubt on the disk, or saves it there.
-                self.member(id).is_notice_unsaved = false;
+                self.member(id).notice_save.set_pending(false);
                 self.open_has_lost = has_lost == Ok(true);
                 has_lost?;
             }

@@ -5,6 +5,7 @@
 //! - `doubts`: each loss is covered by a doubt, and there is no doubt without a fault.
 //! - `new_files`: which files may go missing without a trace.
 //! - `last_save`: what a member that stops for damage must remember.
+//! - `notice_save`: from when on a member must remember a doubt that a witness has caused.
 //! - `word`: what a member in doubt may vote for, and when it counts again.
 //! - `witness`: which peer remembers more of a member than its disk does.
 //! - `starts`: whom a member must hear before it takes a message.
@@ -23,6 +24,7 @@ mod forks;
 mod last_save;
 mod lost_doubts;
 mod new_files;
+mod notice_save;
 mod opponents;
 mod starts;
 mod survivors;
@@ -38,9 +40,10 @@ use afterimage_engine::{Event, HardState, Index, NodeId, Term};
 
 pub(crate) use self::facts::RepairFact;
 use self::forks::Forks;
-use self::last_save::{LastSave, is_on_member_file};
+use self::last_save::LastSave;
 use self::lost_doubts::LostDoubts;
 use self::new_files::NewFiles;
+use self::notice_save::NoticeSave;
 use self::opponents::Opponents;
 pub(crate) use self::starts::known_members;
 use self::starts::{Servers, Start};
@@ -127,8 +130,7 @@ struct MemberModel {
     gaps: Vec<Gap>,
     /// Those that it has learned of in this incarnation, perhaps not durably.
     noticed: Vec<Gap>,
-    /// It has not begun to write its file `member` since then.
-    is_notice_unsaved: bool,
+    notice_save: NoticeSave,
     /// A restart since its last open has made those losses unnoticed again.
     may_lack_notice: bool,
     /// Of this incarnation, and of all earlier ones.
@@ -174,7 +176,7 @@ impl MemberModel {
     fn boot(&mut self, incarnation: u64) {
         let noticed = std::mem::take(&mut self.noticed);
         // A clearance may come before the doubt is saved. Its witnesses then remember, and must tell it again.
-        let is_forgotten = std::mem::take(&mut self.is_notice_unsaved)
+        let is_forgotten = std::mem::take(&mut self.notice_save).is_pending()
             && self.doubt.is_some()
             && self.lost.is_some();
         if self.barred.take().is_some() || is_forgotten {
@@ -452,8 +454,7 @@ impl RepairCheck {
     fn file_operation(&mut self, id: NodeId, op: &OpRecord) {
         let member = self.member(id);
         member.last_save.observe(op);
-        member.is_notice_unsaved =
-            member.is_notice_unsaved && !(op.kind == OpKind::Write && is_on_member_file(op));
+        member.notice_save.observe(op);
         match (op.kind, op.outcome) {
             (OpKind::Rename, _) => {
                 let member = self.member(id);
