@@ -616,8 +616,8 @@ seeded_bugs! {
     "dead-tail-blocks-fetch" in "repair" by seed 121: Rule(Rule::DeadTailsAreGivenUp),
         breaks "converges",
         "without a leader, a member keeps a dead tail and can't fetch the entries that it needs";
-    "first-starter-wins-after-loss" in "repair" by seed 319: Rule(Rule::TheBestLogWinsAfterALoss),
-        breaks "converges",
+    "first-starter-wins-after-loss" in "repair" by seed 29: Rule(Rule::TheBestLogWinsAfterALoss),
+        breaks "leader-completeness" or "converges",
         "after an accepted loss the first majority to start decides, and the best log is overwritten";
     "late-message-outlives-restart" in "repair" by seed 9: Rule(Rule::EarlierIncarnationsAreIgnored),
         breaks "old-messages-ignored",
