@@ -139,6 +139,10 @@ bench *args:
 bench-cluster *args:
     cd dev/bench/cluster && cargo build --release && cargo run --release -- {{args}}
 
+# Each interface on a usual input and on ten times as much: see docs/performance.md.
+bench-interfaces *args:
+    dev/bench/interfaces/run {{args}}
+
 # Simulated time per second on one core.
 bench-sim:
     cargo sim run --seeds 100 --jobs 1

@@ -31,14 +31,18 @@ async fn serve(acknowledged: Arc<AtomicU64>, bug: Option<Bug>) {
     }
 }
 
-/// Kills the service at random times. Once the faults stop, it must make progress.
 pub async fn scenario(bug: Option<Bug>) {
+    with_kills(3, bug).await;
+}
+
+/// Kills the service at random times. Once the faults stop, it must make progress.
+async fn with_kills(kills: u32, bug: Option<Bug>) {
     let handle = Handle::current();
     let acknowledged = Arc::new(AtomicU64::new(0));
     let shared = acknowledged.clone();
     let node = handle.create_node();
     let node = node.init(move || serve(shared.clone(), bug)).build().id();
-    for _ in 0..3 {
+    for _ in 0..kills {
         sleep(Duration::from_micros(random::<u64>() % 100_000)).await;
         handle.kill(node);
         handle.restart(node);
@@ -192,4 +196,12 @@ fn trust_in_the_page_cache_is_caught_whether_the_service_panics_or_exits() {
             assert!(text.contains(expected), "{text}");
         }
     }
+}
+
+#[test]
+#[ignore = "a row of `just bench-interfaces`"]
+fn benchmark() {
+    let kills = std::env::var("KILLS").map_or(3, |text| text.parse().unwrap());
+    let bug = std::env::var_os("BROKEN").map(|_| Bug::NoFileSync);
+    Test::new().run(|| with_kills(kills, bug));
 }

@@ -57,6 +57,12 @@ static int ask(const char *host, int request) {
     return 1;
 }
 
+static void install_snapshot(void) {
+    int file = creat("/data/snapshot.new", 0600);
+    must(write(file, numbers, 4 * count) > 0 && !fsync(file) && !close(file), "cannot write a snapshot");
+    must(!rename("/data/snapshot.new", "/data/snapshot") && puts("installed a snapshot"), "cannot install it");
+}
+
 // The log is written again, because a failed sync may have left some of it only in the page cache.
 static int recover(void) {
     int old = open("/data/log", O_RDONLY), size = old < 0 ? 0 : read(old, numbers, sizeof numbers);
@@ -66,6 +72,7 @@ static int recover(void) {
     must(!has("no-start") && !(has("no-restart") && count), "cannot open the log");
     must(!has("no-zeros") || count == size / 4, "zeros in the log");
     if (has("hangs") && count) pause();
+    while (has("livelocks") && count) install_snapshot();
     if (has("wipes") && count) count = 0, is_read_only = 1;
     if (has("invents") && count) numbers[count++] = 99999;
     int log = open("/data/new", O_WRONLY | O_CREAT | O_TRUNC, 0600);
