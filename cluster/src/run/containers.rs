@@ -7,7 +7,7 @@ use std::sync::Arc;
 use afterimage_guest::__private::{ASSERTIONS_PATH, Container, Layer, LayerEntry, Program};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::image_files::{CopyBudget, ImageFiles, SYSTEM_DIRS};
+use super::image_files::{CopyBudget, ImageFiles, SYSTEM_DIRS, subtree};
 use crate::file::{ImageUse, MachineCommand, fill_data_of_image};
 use crate::image::Image;
 
@@ -104,7 +104,7 @@ fn volumes(files: &ImageFiles, image: &Image, usage: &ImageUse) -> Result<Vec<Pa
 
 fn hash_of(layer: &Layer, below: &Path) -> String {
     let mut hash = Xxh3::new();
-    for (path, entry) in layer.iter().filter(|(path, _)| path.starts_with(below)) {
+    for (path, entry) in subtree(layer, below) {
         hash.update(path.as_os_str().as_encoded_bytes());
         if let LayerEntry::File { mode, bytes } = entry {
             hash.update(&mode.to_le_bytes());

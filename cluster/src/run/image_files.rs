@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, Metadata};
+use std::ops::Bound;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
@@ -77,6 +78,17 @@ fn names_in(real: &Path) -> Result<BTreeSet<PathBuf>, String> {
     let names =
         fs::read_dir(real).and_then(|dir| dir.map(|it| Ok(it?.file_name().into())).collect());
     names.map_err(|error| format!("cannot read {}: {error}", real.display()))
+}
+
+/// The entry at `top` and those below it. Paths are ordered by their components, so these are adjacent.
+pub fn subtree<'a>(
+    layer: &'a Layer,
+    top: &'a Path,
+) -> impl Iterator<Item = (&'a PathBuf, &'a LayerEntry)> {
+    let from_top = layer.range::<Path, _>((Bound::Included(top), Bound::Unbounded));
+    #[cfg(test)]
+    let from_top = from_top.inspect(|_| tests::VISITS.set(tests::VISITS.get() + 1));
+    from_top.take_while(move |(path, _)| path.starts_with(top))
 }
 
 impl ImageFiles {
@@ -154,23 +166,20 @@ impl ImageFiles {
         if self.is_dir(dir) && self.in_image(dir).is_some_and(|it| it.is_dir()) {
             paths.extend(names_in(&self.real(dir))?.iter().map(|name| dir.join(name)));
         }
-        paths.extend(
-            self.layer
-                .keys()
-                .filter(|it| it.parent() == Some(dir))
-                .cloned(),
-        );
+        let inner = subtree(&self.layer, dir).map(|(path, _)| path);
+        paths.extend(inner.filter(|path| path.parent() == Some(dir)).cloned());
         paths.retain(|path| self.layer.get(path) != Some(&LayerEntry::Removed));
         Ok(paths)
     }
 
     /// The path must exist.
     pub fn entry(&self, path: &Path, budget: &mut CopyBudget) -> Result<LayerEntry, String> {
-        match (self.layer.get(path), self.in_image(path)) {
-            (Some(entry), _) => Ok(entry.clone()),
-            (None, Some(status)) => budget.read(&self.real(path), &status),
-            (None, None) => Err(format!("{} has disappeared", path.display())),
+        if let Some(entry) = self.layer.get(path) {
+            return Ok(entry.clone());
         }
+        let status = self.in_image(path);
+        let status = status.ok_or_else(|| format!("{} has disappeared", path.display()))?;
+        budget.read(&self.real(path), &status)
     }
 
     /// All that is below a directory.
@@ -211,7 +220,9 @@ impl ImageFiles {
         let is_system = SYSTEM_DIRS.iter().any(|dir| target.starts_with(dir));
         let parent = target.parent().filter(|_| !is_system);
         self.add_dir(parent.ok_or("the machine has its own files there")?)?;
-        self.layer.retain(|path, _| !path.starts_with(&target));
+        for hidden in Vec::from_iter(subtree(&self.layer, &target).map(|(path, _)| path.clone())) {
+            self.layer.remove(&hidden);
+        }
         self.sources.insert(target.clone(), source.to_owned());
         self.copy(source, &target, budget)
     }
@@ -237,5 +248,36 @@ impl ImageFiles {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    thread_local! {
+        /// The entries of layers that [`subtree`] has looked at.
+        pub static VISITS: Cell<usize> = const { Cell::new(0) };
+    }
+
+    #[test]
+    fn copying_a_volume_looks_at_each_mounted_file_only_a_few_times() {
+        const FILES: usize = 200;
+        let (image, host) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        for number in 0..FILES {
+            fs::write(host.path().join(number.to_string()), "").unwrap();
+        }
+        let mut files = ImageFiles::new(image.path().to_owned());
+        // As bytes, `/data.old` would come between `/data` and its files.
+        for target in ["/data/a", "/data.old", "/data/a"] {
+            let mounted = files.mount(host.path(), Path::new(target), &mut CopyBudget::default());
+            mounted.unwrap();
+        }
+        let tree = files.tree(Path::new("/data"), &mut CopyBudget::default());
+        assert_eq!(tree.unwrap().len(), FILES + 1);
+        let visits = VISITS.get();
+        assert!((FILES..10 * FILES).contains(&visits), "{visits}");
     }
 }
