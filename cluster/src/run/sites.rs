@@ -11,12 +11,15 @@ use super::ProgramRun;
 use super::guests::GuestState;
 use crate::model::UnsyncedCall;
 
+/// The time and the latest operation of each site.
+type LatestBySite = BTreeMap<u64, (u64, OpRecord)>;
+
 #[derive(Default)]
 pub(super) struct Sites {
     /// A sync follows each operation of this site.
     synced: Option<u64>,
-    /// The latest operation of each site on each target since its last sync, and its time.
-    pending: BTreeMap<(NodeId, SyncTarget, u64), (u64, OpRecord)>,
+    /// What each target has got since its last sync. A long run can leave very many targets unsynced.
+    pending: BTreeMap<(NodeId, SyncTarget), LatestBySite>,
     /// Without their stacks.
     at_cuts: Vec<UnsyncedCall>,
 }
@@ -27,10 +30,11 @@ impl Sites {
         match (op.kind, target, site) {
             (OpKind::SyncAll, ..) => pending.retain(|(id, ..), _| *id != node),
             (OpKind::Sync | OpKind::SyncDir, Some(synced), _) => {
-                pending.retain(|(id, target, _), _| (*id, target) != (node, &synced));
+                pending.remove(&(node, synced));
             }
             (_, Some(target), Some(site)) => {
-                pending.insert((node, target, site), (now_us, op.clone()));
+                let latest = pending.entry((node, target)).or_default();
+                latest.insert(site, (now_us, op.clone()));
             }
             _ => {}
         }
@@ -38,7 +42,7 @@ impl Sites {
 
     pub fn cut_power(&mut self, node: NodeId, cut_us: u64) {
         let lost = self.pending.extract_if(.., |(id, ..), _| *id == node);
-        let call = |((_, _, site), (time_us, op))| UnsyncedCall {
+        let call = |(site, (time_us, op))| UnsyncedCall {
             node,
             time_us,
             cut_us,
@@ -46,7 +50,8 @@ impl Sites {
             site,
             stack: Vec::new(),
         };
-        self.at_cuts.extend(lost.map(call));
+        self.at_cuts
+            .extend(lost.flat_map(|(_, latest)| latest).map(call));
     }
 
     pub fn into_named(mut self, guests: &[GuestState]) -> Vec<UnsyncedCall> {
