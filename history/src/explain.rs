@@ -18,6 +18,16 @@ pub const CONFIGURATIONS_MAX: u64 = 2_000_000;
 /// An explanation takes many searches, so each one gives up after this many search states.
 const QUICK_SEARCH_MAX: u64 = 50_000;
 
+/// A long history needs a few configurations for each operation, even if it leaves no choice.
+const CONFIGURATIONS_PER_OPERATION: u64 = 8;
+
+/// Minimizing ends once the searches that gave up have cost as much as this many full searches.
+const WASTED_SEARCHES_MAX: u64 = 10;
+
+fn limit_for(operations: &[usize], usual_limit: u64) -> u64 {
+    usual_limit.max(CONFIGURATIONS_PER_OPERATION * operations.len() as u64)
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explanation {
     pub model: Model,
@@ -52,8 +62,7 @@ pub(super) fn smallest_prefix(
         end,
         unknown: &unknown,
     };
-    // A long history needs a few configurations for each operation, even if it leaves no choice.
-    let limit = CONFIGURATIONS_MAX.max(8 * operations.len() as u64);
+    let limit = limit_for(operations, CONFIGURATIONS_MAX);
     // A read of a value that was never written fails without a search, and gives an upper bound.
     let end = match unwritten::first_line(&part(end)) {
         Some(line) => line,
@@ -68,7 +77,8 @@ pub(super) fn smallest_prefix(
         .map(|(line, _)| line)
         .collect();
     ends.sort_unstable();
-    let fails = |line: &usize| matches!(part(*line).linearizable(QUICK_SEARCH_MAX), Ok(false));
+    let quick_limit = limit_for(operations, QUICK_SEARCH_MAX);
+    let fails = |line: &usize| matches!(part(*line).linearizable(quick_limit), Ok(false));
     let at = ends.partition_point(|line| !fails(line));
     // If no quick search found a failure, take the whole history up to `end`, which does fail.
     Ok(ends.get(at).or(ends.last()).copied())
@@ -96,8 +106,7 @@ pub(super) fn explain(
     }
 }
 
-/// Computes [`Explanation::stuck`] by delta debugging. It ignores the outcomes of all operations,
-/// then of halves, quarters and so on. A chunk stays ignored if the history still fails.
+/// Computes [`Explanation::stuck`].
 fn stuck(
     history: &History,
     semantics: &Semantics,
@@ -108,27 +117,49 @@ fn stuck(
         let ended = history.operations[*at].ended_by(line);
         ended.is_some_and(|(_, done)| done != Done::Info)
     };
-    let mut left: Vec<usize> = operations.iter().copied().filter(ends).collect();
+    let ended = operations.iter().copied().filter(ends).collect();
+    let wasted_max = WASTED_SEARCHES_MAX * limit_for(operations, CONFIGURATIONS_MAX);
+    minimize(ended, wasted_max, |unknown| {
+        let part = Part {
+            history,
+            semantics,
+            operations,
+            end: line,
+            unknown,
+        };
+        part.linearizable(limit_for(operations, QUICK_SEARCH_MAX))
+    })
+}
+
+/// Delta debugging: it ignores the outcomes of all operations, then of halves, quarters and so on. A
+/// chunk stays ignored if the history still fails.
+///
+/// A search that gives up removes nothing, so without `wasted_max` a hard history would get two
+/// searches for each operation.
+fn minimize(
+    mut left: Vec<usize>,
+    wasted_max: u64,
+    mut is_linearizable: impl FnMut(&BTreeSet<usize>) -> Result<bool, GaveUp>,
+) -> Vec<usize> {
     let mut unknown = BTreeSet::new();
+    let mut wasted = 0;
     let mut size = left.len();
     while size > 0 {
-        let mut kept = Vec::new();
         for chunk in left.chunks(size) {
-            let mut more = unknown.clone();
-            more.extend(chunk);
-            let part = Part {
-                history,
-                semantics,
-                operations,
-                end: line,
-                unknown: &more,
-            };
-            match part.linearizable(QUICK_SEARCH_MAX) {
-                Ok(false) => unknown = more,
-                _ => kept.extend(chunk),
+            if wasted >= wasted_max {
+                break;
+            }
+            unknown.extend(chunk);
+            match is_linearizable(&unknown) {
+                Ok(false) => continue,
+                Ok(true) => {}
+                Err(gave_up) => wasted += gave_up.configurations,
+            }
+            for operation in chunk {
+                unknown.remove(operation);
             }
         }
-        left = kept;
+        left.retain(|operation| !unknown.contains(operation));
         size /= 2;
     }
     left
@@ -176,5 +207,24 @@ impl Part<'_> {
             return Ok(false);
         }
         Search::new(&Problem::new(self), limit).run()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn minimizing_ends_when_its_searches_keep_giving_up() {
+        let mut searches = 0;
+        let left = minimize(Vec::from_iter(0..1000), 100, |unknown| {
+            searches += 1;
+            if unknown.iter().all(|operation| *operation < 500) {
+                Ok(false)
+            } else {
+                Err(GaveUp { configurations: 10 })
+            }
+        });
+        assert_eq!((searches, left), (11, Vec::from_iter(500..1000)));
     }
 }

@@ -1,7 +1,7 @@
 //! The linearizability checker on histories with thousands of concurrent operations, hundreds with
 //! an unknown outcome. There is no time assertion: without good pruning, these would not finish.
 
-use afterimage_history::{Call, Done, Judgement, Model, Operation, check};
+use afterimage_history::{Call, Done, HistoryFile, Judgement, Model, Operation, check};
 
 use super::generate::{Shape, linearizable, stale_read};
 
@@ -116,4 +116,21 @@ fn a_read_of_an_unwritten_value() {
         };
         assert_eq!((why.line, why.stuck.len()), (line, 1), "{why}");
     }
+}
+
+#[test]
+fn the_explanation_of_a_very_long_history_is_minimal() {
+    let entries = |function: &str, value: u32| {
+        let entry = |kind| format!("0 :{kind} :{function} {value}\n");
+        entry("invoke") + &entry("ok")
+    };
+    // More than a quick search of the usual size could place.
+    let reads = 51_000;
+    let text = entries("write", 1) + &entries("write", 2) + &entries("read", 2).repeat(reads);
+    let text = text + &entries("read", 1) + &entries("read", 2);
+    let history = HistoryFile::read(&text, Model::Register).unwrap().history;
+    let Judgement::Fails(why) = check(&history) else {
+        panic!("the read of 1 is stale");
+    };
+    assert_eq!((why.line, why.stuck.len()), (2 * (reads + 3), 3));
 }
