@@ -347,15 +347,26 @@ fn live_and_spare(
 ) -> (Vec<Vec<usize>>, Vec<usize>) {
     let (mut live, mut spare) = (vec![Vec::new(); rounds], vec![0; rounds]);
     for (group, unknown) in unknown.iter().enumerate() {
-        let first = unknown.since[0];
-        for round in first..rounds {
-            let dead = |state| space.as_of(state, round) == OTHER;
-            match unknown.action {
-                Action::Write(to) if dead(to) => spare[round] += unknown.begun(round),
-                Action::Cas(from, _) if dead(from) => {} // its result is not wanted either
-                _ => live[round].push(group),
+        let is_dead = |round: usize| match unknown.action {
+            // The result of such a compare-and-set is not wanted either.
+            Action::Write(state) | Action::Cas(state, _) => space.as_of(state, round) == OTHER,
+            _ => false,
+        };
+        let mut round = unknown.since[0];
+        while round < rounds && !is_dead(round) {
+            live[round].push(group);
+            round += 1;
+        }
+        // A state never matters again, so each write is spare from one round to the end.
+        if unknown.action.is_write() {
+            let spare_from = unknown.since.iter().map(|since| round.max(*since));
+            for from in spare_from.filter(|from| *from < rounds) {
+                spare[from] += 1;
             }
         }
+    }
+    for round in 1..rounds {
+        spare[round] += spare[round - 1];
     }
     (live, spare)
 }
