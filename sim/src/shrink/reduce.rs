@@ -95,6 +95,9 @@ const COARSE_WAYS: &[Way] = &[
     Way::Each(settings::default_settings),
 ];
 
+/// Each further batch of candidates is twice as long, so that many jobs have work too.
+const FIRST_BATCH_LEN: usize = 8;
+
 struct Search<'a> {
     /// The smallest failure so far.
     report: Outcome,
@@ -162,10 +165,25 @@ impl Search<'_> {
         candidates: &[Plan],
         from: usize,
     ) -> ControlFlow<StopReason, Option<usize>> {
+        // An early candidate often fails, and the texts of the later ones cost more than their runs.
+        let (mut start, mut batch_len) = (from, FIRST_BATCH_LEN);
+        while start < candidates.len() {
+            let end = candidates.len().min(start + batch_len);
+            if let Some(index) = self.try_batch(&candidates[start..end])? {
+                return ControlFlow::Continue(Some(start + index));
+            }
+            (start, batch_len) = (end, 2 * batch_len);
+        }
+        ControlFlow::Continue(None)
+    }
+
+    /// The same for all of these candidates.
+    fn try_batch(&mut self, candidates: &[Plan]) -> ControlFlow<StopReason, Option<usize>> {
         let size = Size::of(&self.report.resolved);
         // Candidates that are worth a run, with their texts and their indexes in `candidates`.
         let (mut texts, mut plans, mut indexes) = (Vec::new(), Vec::new(), Vec::new());
-        for (index, plan) in candidates.iter().enumerate().skip(from) {
+        let mut seen = BTreeSet::new();
+        for (index, plan) in candidates.iter().enumerate() {
             if Size::of(plan) >= size {
                 continue;
             }
@@ -176,7 +194,7 @@ impl Search<'_> {
                 ..plan.clone()
             }
             .to_string();
-            if is_valid(&text) && !self.rejected.contains(&text) && !texts.contains(&text) {
+            if !self.rejected.contains(&text) && seen.insert(text.clone()) && is_valid(&text) {
                 texts.push(text);
                 plans.push(plan.clone());
                 indexes.push(index);

@@ -227,3 +227,26 @@ fn a_budget_or_a_stop_ends_the_search_with_the_smallest_plan_so_far() {
     assert_eq!((stopped.end, stopped.tried), (StopReason::Stopped, 0));
     assert_eq!(stopped.report.resolved, plan);
 }
+
+#[test]
+fn few_candidates_are_prepared_in_vain() {
+    let steps = (1..=100).map(|id| format!("s{id} @{} kill n1\n", 10 * id));
+    let text = format!("plan 1\nscenario raft-3\n{}", String::from_iter(steps));
+    let needed = Vec::from_iter((1..=100).step_by(2));
+    let mut prepared = 0;
+    let smallest = shrink(
+        report(&text.parse().unwrap(), BROKEN),
+        crate::execute::Strategies::Coarse(&[]),
+        200,
+        &mut |candidates| {
+            prepared += candidates.len() as u64;
+            let found = candidates.iter().position(|plan| has_steps(plan, &needed));
+            found.map_or(Tried::Passed, |at| {
+                let report = Box::new(report(&candidates[at], BROKEN));
+                Tried::Failed { at, report }
+            })
+        },
+    );
+    assert_eq!(smallest.report.resolved.steps.len(), needed.len());
+    assert!(prepared <= 4 * smallest.tried, "{prepared}");
+}
