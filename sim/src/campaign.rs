@@ -468,7 +468,7 @@ impl Campaign {
                 "seed {seed} failed; shrinking: {left} of {steps} steps left, {tried} plans tried"
             ));
         });
-        let explained = runner.explain(&shrunk.report.resolved, replay_command(Some(run.seed)));
+        let explained = runner.explain_again(&shrunk.report, replay_command(Some(run.seed)));
         let report_file = report_file::write(self, &explained);
         Failure {
             steps,

@@ -173,7 +173,7 @@ impl Failure {
             progress.set_note(|| ", explaining a failure".to_owned());
             let replay = cli::replay_command(&path, mutant.map(|mutant| mutant.name));
             let runner = runner.for_failure(/* seeks_cause */ handling.shrinks);
-            let explained = runner.explain(&report.resolved, replay);
+            let explained = runner.explain_again(&report, replay);
             if !matches!(explained.report.refusal, Some(Refusal::Interrupted)) {
                 let page = path.with_extension("html");
                 self.story = explained.text();

@@ -10,6 +10,7 @@ use crate::explain::{PassingRun, Tone};
 use crate::model::run_options::{Detail, RunOptions, Safeguard};
 use crate::model::story::Account;
 use crate::model::verdict::Verdict;
+use crate::model::walkthrough::window::EVENT_BYTES;
 use crate::model::{Outcome, Plan};
 
 /// A run with its trace and, if it failed, the explanation.
@@ -45,6 +46,14 @@ impl Runner {
             trace.insert_str(0, "(the beginning of this long trace is left out)\n");
         }
         self.explain_report(report, replay)
+    }
+
+    /// The same for a run that has failed without a trace. If that run was long, all its events are
+    /// collected at once: a run of external members that waits out a livelock takes minutes.
+    pub fn explain_again(&self, failed: &Outcome, replay: String) -> Explained {
+        let mut runner = self.clone();
+        runner.memory = self.memory.for_trace_of(failed.events * EVENT_BYTES);
+        runner.explain(&failed.resolved, replay)
     }
 
     /// `report` must include the trace.

@@ -62,6 +62,16 @@ impl RunMemory {
         }
     }
 
+    /// The limit for a whole trace, if one of this size needs that and fits into it.
+    pub(crate) fn for_trace_of(self, bytes: u64) -> Self {
+        let whole = self.for_whole_trace();
+        if self.trace_bytes_max() < bytes && bytes <= whole.trace_bytes_max() {
+            whole
+        } else {
+            self
+        }
+    }
+
     /// The clients have begun `operations` by `now_us`, and go on until `end_us`.
     pub fn check(
         self,

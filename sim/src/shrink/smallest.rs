@@ -1,6 +1,7 @@
 //! Runs the smaller plans that [`shrink`] proposes, on several threads.
 
 use std::ops::ControlFlow;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::execute::Runner;
 use crate::execute::pool;
@@ -62,11 +63,17 @@ impl Runner {
         let strategies = self.budgets().strategies;
         shrink(failed, strategies, budget, &mut |candidates| {
             let mut rejected = 0;
+            // A job would otherwise start a later candidate, whose run the pool has to wait for.
+            let has_failed = AtomicBool::new(false);
             let found = pool::in_order(
                 self.jobs,
                 candidates.len() as u64,
-                || !(self.is_interrupted)(),
-                |number| self.fails_alike(&candidates[number as usize], goal, others),
+                || !has_failed.load(Ordering::Relaxed) && !(self.is_interrupted)(),
+                |number| {
+                    let failed = self.fails_alike(&candidates[number as usize], goal, others);
+                    has_failed.fetch_or(failed.is_some(), Ordering::Relaxed);
+                    failed
+                },
                 |_, accepted| {
                     if let Some(report) = accepted {
                         fewest_steps = fewest_steps.min(report.resolved.steps.len());

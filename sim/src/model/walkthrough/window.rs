@@ -10,7 +10,7 @@ use super::events::Walkthrough;
 use crate::model::trace::{Record, TraceEvent};
 
 /// A `TraceLine`, its two texts and its small allocations.
-const EVENT_BYTES: u64 = 512;
+pub(crate) const EVENT_BYTES: u64 = 512;
 
 pub(crate) fn bytes_of(record: &Record) -> u64 {
     let data_bytes = match &record.event {

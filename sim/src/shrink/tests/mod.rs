@@ -1,7 +1,8 @@
 //! Helpers for the shrinker's tests. `rules` fakes runs, which fail if the plan meets a condition.
-//! `store` runs a real store with planted bugs.
+//! `store` runs a real store with planted bugs, and `runs` counts what a failure costs.
 
 mod rules;
+mod runs;
 mod store;
 
 use crate::model::verdict::{Invariant, Verdict};
