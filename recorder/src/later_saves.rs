@@ -64,9 +64,7 @@ enum Untested {
     /// That run has neither failed nor removed data, and other crashes of the sample were compared.
     #[error("saving after some crashes: the next run is unlike any run without a crash")]
     Unlike,
-    #[error(
-        "a second crash in those saves of a next run that repeat the operations of an earlier one"
-    )]
+    #[error("a second crash in the saves that a next run repeats")]
     LikeSaves,
 }
 

@@ -22,6 +22,7 @@ use crate::omission::Omission;
 use crate::recording::{Op, Recording};
 use crate::recovery::Recovery;
 use crate::report::LaterSaveStart;
+use crate::resume::Pass;
 
 /// So many kills of either kind are tried for each level of the search.
 const KILLS_PER_LEVEL: usize = 4;
@@ -92,28 +93,34 @@ fn first_failure(
     kills: &[Twins],
     tested: &mut Tested,
 ) -> Result<Option<Recovery>, Stop> {
-    let mut after =
-        |at: &usize| after_kill(checker, recording, rerunner, *at, &mut tested.left_out);
+    let earlier = checker.budget.earlier.map(|earlier| &earlier.next_runs);
     'kills: for Twins {
         kill,
         twins,
         leaves,
     } in kills
     {
-        let failed = match after(kill)? {
-            Outcome::Passed => None,
-            Outcome::Failed(run) => Some(*run),
-            Outcome::Untried => continue,
+        let crash = Crash::kill(checker.explore.options.profile, *kill).to_string();
+        let is_reused = earlier.is_some_and(|passed| passed.contains_key(&crash));
+        let (mut gaps, known) = (BTreeSet::new(), checker.set_aside());
+        let mut after = |at: &usize| after_kill(checker, recording, rerunner, *at, &mut gaps);
+        let failed = match (!is_reused).then(|| after(kill)).transpose()? {
+            None | Some(Outcome::Passed) => None,
+            Some(Outcome::Failed(run)) => Some(*run),
+            Some(Outcome::Untried) => continue,
         };
         for twin in twins.iter().filter(|_| failed.is_some()) {
             if !matches!(after(twin)?, Outcome::Passed) {
                 continue 'kills;
             }
         }
-        tested.report.starts.push(LaterSaveStart {
-            crash: Crash::kill(checker.explore.options.profile, *kill).to_string(),
-            what: format!("a kill that leaves {leaves}"),
-        });
+        if failed.is_none() && gaps.is_empty() && checker.set_aside() == known {
+            tested.passed.insert(crash.clone(), Pass::Saved);
+        }
+        tested.reused += u64::from(is_reused);
+        tested.left_out.extend(gaps);
+        let what = format!("a kill that leaves {leaves}");
+        tested.report.starts.push(LaterSaveStart { crash, what });
         if failed.is_some() {
             return Ok(failed);
         }
@@ -235,6 +242,10 @@ impl StateChecker for LaterCheck<'_, '_> {
 
     fn acknowledged(&self, _events: usize, printed: usize) -> usize {
         printed.min(self.earlier_lines) + self.indexes.partition_point(|index| *index < printed)
+    }
+
+    fn may_reject_initial_files(&self) -> bool {
+        true
     }
 
     fn go_on(&self, _progress: &Progress) -> bool {

@@ -90,9 +90,9 @@ fn the_report_names_the_saves_and_the_lines_that_it_leaves_out() {
         shell("cat log", &program)
     };
     let (text, _) = test(&saves(3), &format!("{OBSERVE} --ack saved"), 0);
-    assert_has(&text, &["repeat the operations", "(--ack): saved"]);
+    assert_has(&text, &["a next run repeats", "(--ack): saved"]);
     let (text, _) = test(&saves(1), OBSERVE, 0);
-    assert_has(&text, &["!repeat the operations", "!--ack"]);
+    assert_has(&text, &["!a next run repeats", "!--ack"]);
 }
 
 #[test]

@@ -27,7 +27,7 @@ fn a_stopped_search_is_resumed_without_its_passed_checks() {
     let command = |options: &str, program: &str| {
         format!(
             "export RUNS=$PWD/runs AFTERIMAGE_NO_NAMESPACES=1; exec afterimage test \
-             --jobs 1 --allow-write . --check \"exec './it interrupts'\" --json - {options} -- {program}"
+             --jobs 1 --allow-write . --no-later-saves --check \"exec './it interrupts'\" --json - {options} -- {program}"
         )
     };
     let runs = || fs::read(shell.path().join("runs")).unwrap().len();
