@@ -51,9 +51,10 @@ impl Cluster {
         path: &Path,
         text: String,
         dir: PathBuf,
-        file: ClusterFile,
+        mut file: ClusterFile,
         images: &ImageOptions,
     ) -> Result<Self, String> {
+        file.mask_secret_files(&dir);
         let file = Arc::new(file);
         let machines =
             Machines::find(&file, &dir, images).map_err(|why| file.variables.mask(&why))?;

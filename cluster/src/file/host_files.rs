@@ -3,7 +3,7 @@
 #![allow(clippy::disallowed_methods)] // The user's programs are real files.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io::{self, BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -128,6 +128,10 @@ fn without_parents(path: &Path) -> Option<PathBuf> {
     )
 }
 
+const SECRETS_DIR: &str = "/run/secrets";
+/// A larger file is no key or password.
+const SECRET_BYTES_MAX: u64 = 64 << 10;
+
 impl ClusterFile {
     /// The files and directories that the commands name.
     pub fn named_paths(&self, dir: &Path) -> Vec<PathBuf> {
@@ -140,6 +144,25 @@ impl ClusterFile {
         named
             .chain(of_images.chain(of_variables).filter(|path| path.exists()))
             .collect()
+    }
+
+    /// Masks the text files that are mounted where Compose puts its `secrets`.
+    pub(crate) fn mask_secret_files(&mut self, dir: &Path) {
+        let images = self.all_commands().flat_map(|command| &command.image);
+        let mounts = images.flat_map(|image| &image.mounts);
+        let secrets = mounts.filter(|(target, _)| Path::new(target).starts_with(SECRETS_DIR));
+        let secrets =
+            BTreeSet::from_iter(secrets.map(|(target, source)| (target.clone(), dir.join(source))));
+        let is_small = |file: Metadata| file.is_file() && file.len() <= SECRET_BYTES_MAX;
+        for (target, path) in secrets
+            .into_iter()
+            .filter(|(_, path)| path.metadata().is_ok_and(is_small))
+        {
+            // A program prints no binary key as it is, and the mount reports a file that can't be read.
+            if let Ok(text) = std::fs::read_to_string(path) {
+                self.variables.add_file(&target, &text);
+            }
+        }
     }
 
     /// By the words that name the files. `$PATH` is among them, if a program of the host gets it.

@@ -110,13 +110,22 @@ impl VariableSources {
                 missing.join(", ")
             ));
         }
-        values.masks.sort_by_key(|(line, _)| Reverse(line.len()));
         Ok(values)
     }
 }
 
 impl VariableValues {
     fn add(&mut self, name: &str, value: String) {
+        self.add_masks(name, &value, &reference(name));
+        self.by_reference.push((reference(name), value));
+    }
+
+    /// Masks the text of a file that a machine finds at `target`.
+    pub(super) fn add_file(&mut self, target: &str, text: &str) {
+        self.add_masks(target, text, &format!("{{{target}}}"));
+    }
+
+    fn add_masks(&mut self, name: &str, value: &str, shown: &str) {
         let chars_min = if is_secret(name) && value.lines().count() == 1 {
             SECRET_CHARS_MIN
         } else {
@@ -124,14 +133,14 @@ impl VariableValues {
         };
         let lines = value.lines().map(str::trim);
         let lines = lines.filter(|line| line.chars().count() >= chars_min);
-        let parts = secret_parts(&value).into_iter();
+        let parts = secret_parts(value).into_iter();
         let parts = parts.filter(|part| part.chars().count() >= SECRET_CHARS_MIN);
         for text in lines.map(str::to_owned).chain(parts) {
             let spellings = json_spellings(&text).into_iter();
             self.masks
-                .extend(spellings.map(|spelling| (spelling, reference(name))));
+                .extend(spellings.map(|spelling| (spelling, shown.to_owned())));
         }
-        self.by_reference.push((reference(name), value));
+        self.masks.sort_by_key(|(line, _)| Reverse(line.len()));
     }
 
     pub(super) fn fill(&self, text: &str) -> String {

@@ -325,6 +325,8 @@ services:
     healthcheck: { test: "test $IN_HEALTH = $$(cat /health)" }
     networks: { net: { ipv4_address: 10.5.0.2 } }
     volumes: ["./start:/start", "./expected:/expected", "./health:/health"]
+    secrets: [password]
+secrets: { password: { file: password.txt } }
 "#;
 const SECRETS: &str = "TOKEN=secret-1 INNER=secret-2";
 
@@ -338,6 +340,7 @@ fn with_secrets() -> Result<Shell, String> {
     );
     shell.put("db.env", "KEY='secret-8\nsecret-9'\nCOPY=$SHARED");
     shell.put("health", "secret-6");
+    shell.put("password.txt", "secret-of-a-file\n");
     shell.put(
         "expected",
         "secret-5|--password|secret-3 {name}|-a|secret-4 b|x://me:secret-2/|secret-1|10.0.0.1:80|\
@@ -347,7 +350,7 @@ fn with_secrets() -> Result<Shell, String> {
         "start",
         r#"printf '%s|' "$@" "$URL" "$TOKEN" "$PEER" "$KEY" "$COPY" | cmp - /expected || exit 2
         mkdir /data/lock && exec sleep 9999
-        echo "got $TOKEN $URL $1 $3 $KEY $COPY"; exit 1"#,
+        echo "got $TOKEN $URL $1 $3 $KEY $COPY $(cat /run/secrets/password)"; exit 1"#,
     );
     shell.sh(
         &format!("{SECRETS} afterimage compose --images images >compose.log"),
@@ -368,6 +371,7 @@ fn a_program_gets_the_values_of_variables_and_no_output_has_them() {
         "cluster cluster.toml --seeds 1 --no-shrink --out seeds --json a.json --junit a.xml";
     let mut output = run(campaign, 1);
     assert!(output.contains("got {$TOKEN} x://{$URL}/"), "{output}");
+    assert!(output.contains("{/run/secrets/password}"), "{output}");
     output += &run(
         "replay seeds/*.toml --trace --html a.html --events a.jsonl",
         1,
