@@ -45,7 +45,7 @@ pub(crate) use executor::{Cache, Executor};
 pub use jobs::Isolation;
 pub(crate) use jobs::{JobRecorder, WITHOUT_NAMESPACES};
 pub(crate) use message::Rejection;
-pub(crate) use observe::{NextRun, NextRunCheck};
+pub(crate) use observe::{NextRun, NextRunCheck, first_word};
 pub(crate) use runner::{CheckRunner, ProgramRun};
 pub use settings::Explore;
 pub(crate) use stale_locks::LockAge;

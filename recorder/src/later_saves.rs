@@ -99,6 +99,8 @@ struct Tested {
     /// `None` until the crashes are chosen.
     queue: Option<VecDeque<Sampled>>,
     runs: Runs,
+    /// With a written check, how many of its kills are done.
+    checked_kills: usize,
     /// The kinds of crash after which a run has saved new data, and data that was there already.
     with_new_data: BTreeSet<(LastEvent, Tear)>,
     with_old_data: BTreeSet<(LastEvent, Tear)>,
@@ -191,10 +193,6 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
         if !self.advance(&mut tested, Duration::MAX)? {
             tested.left_out.insert(Omission::LaterSavesStopped);
         }
-        if tested.untested.contains(&Untested::WrittenCheck) && !tested.fails_first_crash {
-            tested.failed =
-                checked::crash_next_runs(self.checker, self.recording, self.checking, &mut tested)?;
-        }
         if !tested.with_old_data.is_subset(&tested.with_new_data) {
             tested.left_out.insert(Omission::LaterSavesRepeat);
         }
@@ -221,6 +219,15 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
 
     /// Begins no new crash once the search has spent `until`. Returns whether none is left.
     fn advance(&self, tested: &mut Tested, until: Duration) -> Result<bool, Trouble> {
+        if tested.untested.contains(&Untested::WrittenCheck) {
+            return checked::crash_next_runs(
+                self.checker,
+                self.recording,
+                self.checking,
+                tested,
+                until,
+            );
+        }
         let Some(program) = self.program else {
             return Ok(true);
         };
@@ -508,8 +515,8 @@ impl StateChecker for LaterSaveTest<'_, '_> {
             && let Ok(mut tested) = self.progress.try_lock()
             && !std::mem::replace(&mut tested.has_interrupted_search, true)
         {
-            self.advance(&mut tested, spent + time / 3)?;
-            if self.program.is_some() && !self.checker.budget.has_time() {
+            let is_done = self.advance(&mut tested, spent + time / 3)?;
+            if (self.program.is_some() || !is_done) && !self.checker.budget.has_time() {
                 return Ok(Verdict::Stopped);
             }
         }

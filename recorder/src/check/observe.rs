@@ -34,6 +34,7 @@ use crate::recording::Recording;
 
 pub(super) use command::command;
 pub(super) use diff::lines_added;
+pub(crate) use kinds::first_word;
 pub(super) use lines::Lines;
 pub(crate) use next_run::{NextRun, NextRunCheck};
 pub(super) use oracle::Observing;

@@ -5,8 +5,8 @@
 //! that the first has prevented, or those before and after the life of a transient entry, which may commit a save.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use afterimage_disk::__private::kind_of;
 use afterimage_disk::explain::{self, CheckError, CheckRequest, Crash, Progress, StateChecker};
 use afterimage_disk::explore::Level;
 use afterimage_disk::recording::{Outline, role};
@@ -16,7 +16,8 @@ use super::restarts::{filled_at, runnable};
 use super::search::{NewSaves, search_saves};
 use super::transient::Transients;
 use super::{Stop, Tested};
-use crate::check::{Acks, Cache, Check, Checker, Checking, Executor, NextRun, Trouble};
+use crate::capture::acks::AckTexts;
+use crate::check::{Acks, Cache, Check, Checker, Checking, Executor, NextRun, Trouble, first_word};
 use crate::faults::moment;
 use crate::omission::Omission;
 use crate::recording::{Op, Recording};
@@ -42,29 +43,34 @@ enum Outcome {
     Untried,
 }
 
-/// Returns the first next run that fails, and adds the kills whose next run had a verdict to the report.
+/// Begins no new kill once the search has spent `until`. Returns whether none is left.
 pub(super) fn crash_next_runs(
     checker: &Checker<'_>,
     recording: &Recording,
     checking: &Checking,
     tested: &mut Tested,
-) -> Result<Option<Recovery>, Trouble> {
+    until: Duration,
+) -> Result<bool, Trouble> {
     let (explore, budget) = (checker.explore, checker.budget);
-    let options = explore.options;
-    let mut kills = kills(recording, options.level);
-    kills.retain(|twins| options.shard.has(twins.kill));
+    let mut kills = kills(recording, explore.options.level);
+    kills.retain(|twins| explore.options.shard.has(twins.kill));
     let Ok(Some(program)) = runnable(recording, checking) else {
-        return Ok(None);
+        return Ok(true);
     };
-    if kills.is_empty() {
-        return Ok(None);
+    if tested.checked_kills == kills.len() || tested.failed.is_some() || tested.fails_first_crash {
+        return Ok(true);
     }
     let mut search = |executor: &Executor<'_>| {
         budget.has_time().ok_or(Stop::OutOfTime)?;
         let mut rerunner = Rerunner::new(checker, executor, recording, program, None)?;
-        let failed = first_failure(checker, recording, &mut rerunner, &kills, tested)?;
-        rerunner.end()?;
-        Ok(failed)
+        while let Some(next) = kills.get(tested.checked_kills)
+            && tested.failed.is_none()
+            && budget.spent() < until
+        {
+            test_after(checker, recording, &mut rerunner, next, tested)?;
+            tested.checked_kills += 1;
+        }
+        Ok(rerunner.end()?)
     };
     let searched = if let Check::Function(_) = explore.check {
         let restart = Check::Restart(program.to_vec());
@@ -75,57 +81,48 @@ pub(super) fn crash_next_runs(
         search(executor_of(checker))
     };
     match searched {
-        Ok(failed) => Ok(failed),
-        Err(Stop::OutOfTime) if !budget.has_time() => {
-            tested.left_out.insert(Omission::LaterSavesStopped);
-            Ok(None)
-        }
+        Ok(()) => (),
+        Err(Stop::OutOfTime) if !budget.has_time() => (),
         // The program hangs or can't be recorded. The report says that such saves are up to the check.
-        Err(Stop::OutOfTime | Stop::LeftOut(_)) => Ok(None),
-        Err(Stop::Trouble(trouble)) => Err(trouble),
+        Err(Stop::OutOfTime | Stop::LeftOut(_)) => tested.checked_kills = kills.len(),
+        Err(Stop::Trouble(trouble)) => return Err(trouble),
     }
+    Ok(tested.checked_kills == kills.len() || tested.failed.is_some())
 }
 
-fn first_failure(
+/// Lists the kill in the report if its next run has a verdict.
+fn test_after(
     checker: &Checker<'_>,
     recording: &Recording,
     rerunner: &mut Rerunner<'_, '_, '_>,
-    kills: &[Twins],
+    next: &Twins,
     tested: &mut Tested,
-) -> Result<Option<Recovery>, Stop> {
-    let earlier = checker.budget.earlier.map(|earlier| &earlier.next_runs);
-    'kills: for Twins {
-        kill,
-        twins,
-        leaves,
-    } in kills
-    {
-        let crash = Crash::kill(checker.explore.options.profile, *kill).to_string();
-        let is_reused = earlier.is_some_and(|passed| passed.contains_key(&crash));
-        let (mut gaps, known) = (BTreeSet::new(), checker.set_aside());
-        let mut after = |at: &usize| after_kill(checker, recording, rerunner, *at, &mut gaps);
-        let failed = match (!is_reused).then(|| after(kill)).transpose()? {
-            None | Some(Outcome::Passed) => None,
-            Some(Outcome::Failed(run)) => Some(*run),
-            Some(Outcome::Untried) => continue,
-        };
-        for twin in twins.iter().filter(|_| failed.is_some()) {
-            if !matches!(after(twin)?, Outcome::Passed) {
-                continue 'kills;
+) -> Result<(), Stop> {
+    let crash = Crash::kill(checker.explore.options.profile, next.kill).to_string();
+    let earlier = checker.budget.earlier;
+    let is_reused = earlier.is_some_and(|earlier| earlier.next_runs.contains_key(&crash));
+    let (mut gaps, known) = (BTreeSet::new(), checker.set_aside());
+    let mut after = |at: usize| after_kill(checker, recording, rerunner, at, &mut gaps);
+    match (!is_reused).then(|| after(next.kill)).transpose()? {
+        None | Some(Outcome::Passed) => (),
+        Some(Outcome::Untried) => return Ok(()),
+        Some(Outcome::Failed(run)) => {
+            for twin in &next.twins {
+                if !matches!(after(*twin)?, Outcome::Passed) {
+                    return Ok(());
+                }
             }
-        }
-        if failed.is_none() && gaps.is_empty() && checker.set_aside() == known {
-            tested.passed.insert(crash.clone(), Pass::Saved);
-        }
-        tested.reused += u64::from(is_reused);
-        tested.left_out.extend(gaps);
-        let what = format!("a kill that leaves {leaves}");
-        tested.report.starts.push(LaterSaveStart { crash, what });
-        if failed.is_some() {
-            return Ok(failed);
+            tested.failed = Some(*run);
         }
     }
-    Ok(None)
+    if tested.failed.is_none() && gaps.is_empty() && checker.set_aside() == known {
+        tested.passed.insert(crash.clone(), Pass::Saved);
+    }
+    tested.reused += u64::from(is_reused);
+    tested.left_out.extend(gaps);
+    let what = format!("a kill that leaves {}", next.leaves);
+    tested.report.starts.push(LaterSaveStart { crash, what });
+    Ok(())
 }
 
 /// One for each transient entry, and for the first sync of each kind of file.
@@ -208,13 +205,16 @@ struct LaterCheck<'a, 'c> {
 
 impl<'a, 'c> LaterCheck<'a, 'c> {
     fn new(first: &'a Checker<'c>, recording: &Recording, run: &NextRun) -> Self {
-        let kind = |line: &str| kind_of(line.split_whitespace().next().unwrap_or_default());
-        let kinds = BTreeSet::from_iter(recording.printed().map(kind));
+        let kinds = BTreeSet::from_iter(recording.printed().map(first_word));
+        let is_known = |line: &str| kinds.contains(first_word(line));
         let earlier_lines = run.earlier_lines();
+        // Each line may begin with a new key.
+        let takes_all = AckTexts::of(recording).are_given()
+            || !run.recording.printed().skip(earlier_lines).any(is_known);
         let all = run.recording.printed().zip(run.recording.printed_bytes());
-        let known = (all.enumerate().skip(earlier_lines))
-            .filter(|(_, (line, _))| kinds.contains(&kind(line)));
-        let (indexes, lines) = known.map(|(index, (_, bytes))| (index, bytes)).unzip();
+        let taken = (all.enumerate().skip(earlier_lines))
+            .filter(|(_, (line, _))| takes_all || is_known(line));
+        let (indexes, lines) = taken.map(|(index, (_, bytes))| (index, bytes)).unzip();
         LaterCheck {
             first,
             earlier_lines,

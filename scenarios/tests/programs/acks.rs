@@ -83,12 +83,10 @@ fn data_must_not_arrive_in_a_batch_or_after_the_line_that_names_it() {
     require!(recorder());
     // Each step is the records that are saved, and the line that follows.
     let steps = |steps: &[(&str, &str)]| {
-        let steps = steps.iter().map(|(records, line)| match *records {
-            "" => format!("echo {line}"),
-            _ => {
-                let save = REPLACE.replace("echo new", &format!("printf '%s\\n' {records}"));
-                format!("{save}; echo {line}")
-            }
+        let steps = steps.iter().map(|(records, line)| {
+            let save = REPLACE.replace("echo new", &format!("printf '%s\\n' {records}"));
+            let save = if records.is_empty() { ":" } else { &save };
+            format!("{save}; echo {line}")
         });
         shell("cat log", &Vec::from_iter(steps).join("\n"))
     };

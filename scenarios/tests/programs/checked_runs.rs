@@ -57,6 +57,20 @@ fn what_a_killed_run_has_not_synced_is_still_unsynced() {
 }
 
 #[test]
+fn the_check_gets_a_line_that_begins_with_a_new_key() {
+    require!(recorder());
+    let check = "for key in $(cat $2); do [ \"$(cat $1/$key)\" = $key ] || exit; done";
+    for key in ["id$$", "$(echo $$ | tr 0-9 a-j)$(date +%N | tr 0-9 a-j)"] {
+        let saving = |into: &str| {
+            let save = format!("echo $key {into} t; sync t; mv t $key; sync .");
+            checked(check, &format!("key={key}; {save}; echo $key"))
+        };
+        test(&saving(">>"), CHECK, 1);
+        test(&saving(">"), CHECK, 0);
+    }
+}
+
+#[test]
 fn a_check_that_knows_only_one_run_raises_no_alarm() {
     require!(recorder());
     // After a kill between a save and its line, the next run makes it two saves without a line.

@@ -31,7 +31,8 @@ impl<'a> Kinds<'a> {
     }
 }
 
-pub(super) fn first_word(line: &str) -> &str {
+/// All words with a digit count as one.
+pub(crate) fn first_word(line: &str) -> &str {
     words(line).next().unwrap_or_default()
 }
 
