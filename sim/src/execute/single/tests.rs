@@ -1,4 +1,4 @@
-//! Tests the rows of "Where a check stands down" in `docs/fault-model.md` that concern a store's tasks.
+//! Tests the rows of "Where a check stands down" in `docs/internals/fault-model.md` that concern a store's tasks.
 //! No seeded bug waits without a cause at a chosen step, so these tests report such a wait themselves.
 
 use afterimage_engine::store::Batch;
