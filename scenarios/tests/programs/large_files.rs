@@ -82,11 +82,11 @@ fn a_reader_that_looks_at_the_unfinished_file_gets_all_its_states() {
         let (text, _) = test(&replacing(show, 2, "sync"), &options, 1);
         assert_has(&text, &["!not cut"]);
     }
-    // Only a power cut loses the marker, and only a part of the second write then does harm.
-    let is_harmless = "[ $(($(cat t | wc -c) % 131072)) -le 65536 ]";
+    // Only a power cut loses the marker, and only the size after the second of three writes then does harm.
+    let is_harmless = "[ $(cat t | wc -c) != 131072 ]";
     let show =
         &format!("if [ -s t ] && [ ! -s marker ]; then {is_harmless} || echo bad; fi; cksum log");
-    let program = replacing(show, 2, "sync");
+    let program = replacing(show, 3, "sync");
     let script = program
         .read("program")
         .replace("dd if", "echo 1 > marker; dd if");

@@ -59,7 +59,7 @@ fn an_early_line_hides_no_damage_from_a_test_of_integrity() {
         shell
     };
     second_crash(&early("true"), "--integrity");
-    test(&early("true"), OBSERVE, 3);
+    test(&early("! [ old -ef log ]"), OBSERVE, 3);
     let integrity = format!("{OBSERVE} --integrity");
     test(&early("! [ old -ef log ]"), &integrity, 0);
 }
