@@ -42,7 +42,7 @@ pub(super) struct ProcessState {
     /// The inode and the lock holder of each closed description that a map may still keep.
     pub closed_holders: Mutex<Vec<(u64, u64)>>,
     pub mirrors: Mutex<Mirrors>,
-    /// The inodes and offsets of the mapped pages that the disk had no space for.
+    /// The files and offsets of the mapped pages that the disk had no space for.
     pub refused_stores: Mutex<Vec<[u64; 2]>>,
     pub run: Option<Arc<Run>>,
 }

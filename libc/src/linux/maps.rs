@@ -90,8 +90,9 @@ impl Mirror {
         watch.take_dirty(&self.real, |offset, page| {
             self.mutexes.hide_thread_ids(page, offset);
             if let Err(error) = self.simulated.write_all_at(page, offset) {
+                // The disk counts its files from 0, and shows inode numbers from 1.
                 lock(&process.refused_stores)
-                    .extend((errno_of(&error) == ENOSPC).then_some([inode, offset]));
+                    .extend((errno_of(&error) == ENOSPC).then_some([inode - 1, offset]));
                 first_error.get_or_insert(error);
             }
         })?;
