@@ -360,8 +360,14 @@ fn a_store_into_a_hole_on_a_full_disk_ends_the_process() {
         File::open("/sim")?.sync_all()?;
         file.sync_all()?;
         let file = File::options().read(true).write(true).open(path)?;
-        // SAFETY: the map has two pages.
-        unsafe { map(&file, RW, MAP_SHARED).write(7) };
+        let null = std::ptr::null_mut();
+        // SAFETY: the kernel chooses a free address.
+        let page = unsafe { mmap(null, PAGE, RW, MAP_SHARED, file.as_raw_fd(), 0) };
+        if page == MAP_FAILED {
+            return Err(std::io::Error::last_os_error().into());
+        }
+        // SAFETY: the page is mapped, and within the file.
+        unsafe { page.cast::<u8>().write(7) };
         if let Err(error) = file.sync_all()
             && (error.raw_os_error() != Some(ENOSPC) || preallocates || fs::read(path)?[0] == 7)
         {
