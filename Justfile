@@ -139,7 +139,7 @@ bench *args:
 bench-cluster *args:
     cd dev/bench/cluster && cargo build --release && cargo run --release -- {{args}}
 
-# Each interface on a usual input and on ten times as much: see docs/performance.md.
+# Each interface on a usual input and on ten times as much: see dev/bench/README.md.
 bench-interfaces *args:
     dev/bench/interfaces/run {{args}}
 
