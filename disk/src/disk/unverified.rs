@@ -40,19 +40,24 @@ fn recurring_kinds(texts: &[&str]) -> BTreeSet<Vec<usize>> {
     };
     let words = Vec::from_iter(texts.iter().map(words_of));
     let of_length = |length: usize| {
-        let mut kinds: BTreeMap<&[String], Vec<usize>> = BTreeMap::new();
-        for (index, words) in words.iter().enumerate() {
-            kinds
-                .entry(&words[..length.min(words.len())])
-                .or_default()
-                .push(index);
-        }
-        let recurs = |members: &Vec<usize>| (2..texts.len()).contains(&members.len());
-        BTreeSet::from_iter(kinds.into_values().filter(recurs))
-            .into_iter()
-            .take(KINDS_MAX)
+        let beginnings = words.iter().map(|words| &words[..length.min(words.len())]);
+        recurring(beginnings).into_iter().take(KINDS_MAX)
     };
-    (1..=WORDS_MAX).flat_map(of_length).collect()
+    // Lines that differ only in their numbers are surely of one kind, so no limit applies to them.
+    let mut kinds = recurring(texts.iter().copied().map(kind_of));
+    kinds.extend((1..=WORDS_MAX).flat_map(of_length));
+    kinds
+}
+
+/// The indexes of each name that occurs more than once, unless there is no other name.
+fn recurring<N: Ord>(names: impl ExactSizeIterator<Item = N>) -> BTreeSet<Vec<usize>> {
+    let all = names.len();
+    let mut by_name: BTreeMap<N, Vec<usize>> = BTreeMap::new();
+    for (index, name) in names.enumerate() {
+        by_name.entry(name).or_default().push(index);
+    }
+    let recurs = |members: &Vec<usize>| (2..all).contains(&members.len());
+    by_name.into_values().filter(recurs).collect()
 }
 
 /// The indexes of the acknowledgements to examine. A kind may begin anywhere. Empty if there is only one.
