@@ -120,7 +120,7 @@ fn the_page_of_rules_is_current() {
     assert_eq!(
         Vec::from_iter(listed),
         Vec::from_iter(rows),
-        "run `just renew --rules`"
+        "run `just renew --tables`"
     );
 }
 

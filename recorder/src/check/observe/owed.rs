@@ -3,8 +3,9 @@
 //!
 //! The rule: a line that adds no data stays *owed*, unless its kind never stands for data. Data may then
 //! arrive only with lines of the same kind, and no more at once than a save usually adds, until one of
-//! them names its data. The last change
-//! may be a flush at the close, so it needs a kind that has saved before, or a line that names its data.
+//! those lines names its data. The last change may be a flush at the close, so its line must be of a kind
+//! that has saved before, or must name its data.
+//!
 //! A kind of line that only ever hides data which the next change brings back may be a message in the
 //! middle of a save.
 
