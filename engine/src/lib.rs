@@ -69,11 +69,8 @@ mod defensive;
 mod deprecated;
 mod dir;
 pub mod entry;
-pub mod error;
-pub mod event;
 pub mod format;
 mod hard_state;
-pub mod host;
 pub mod ids;
 pub mod inspect;
 pub mod job;
@@ -88,7 +85,6 @@ mod planted;
 pub mod raft;
 mod recovery;
 pub mod repair;
-mod report;
 #[doc(hidden)]
 pub mod rule;
 mod shared;
@@ -100,6 +96,7 @@ mod sync;
 mod tasks;
 pub mod threads;
 
+pub use afterimage_host::{error, event, host};
 pub use entry::{Entry, EntryId, EntryKind, EntryRef, HardState, SnapshotMeta};
 pub use error::{Corruption, Error, Op, Result};
 pub use event::{Event, Phase, Role, Why};

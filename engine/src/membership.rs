@@ -1,24 +1,8 @@
-//! The members of a Raft cluster, and their encoding in log entries and snapshots.
+//! The encoding of a cluster's members in log entries and snapshots.
+
+pub use afterimage_host::Membership;
 
 use crate::ids::NodeId;
-
-/// The members of a cluster. Learners receive the log but do not vote. In a log entry both lists
-/// are sorted and without duplicates. For the initial members, see [`Config`](crate::raft::Config).
-#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub struct Membership {
-    pub voters: Vec<NodeId>,
-    pub learners: Vec<NodeId>,
-}
-
-impl Membership {
-    /// A membership with these voters and no learners. It does not sort them.
-    pub fn of(voters: impl IntoIterator<Item = NodeId>) -> Self {
-        Membership {
-            voters: voters.into_iter().collect(),
-            learners: Vec::new(),
-        }
-    }
-}
 
 /// Encodes the voters, then the learners: each list as a u32 count and u64 ids, little-endian.
 pub(crate) fn encode_membership(membership: &Membership) -> Vec<u8> {

@@ -21,11 +21,8 @@ mod engine {
     pub mod deprecated;
     pub mod dir;
     pub mod entry;
-    pub mod error;
-    pub mod event;
     pub mod format;
     pub mod hard_state;
-    pub mod host;
     pub mod ids;
     pub mod inspect;
     pub mod job;
@@ -38,7 +35,6 @@ mod engine {
     pub mod raft;
     pub mod recovery;
     pub mod repair;
-    pub mod report;
     pub mod rule;
     pub mod shared;
     pub mod snapshot;
@@ -52,6 +48,7 @@ mod sync;
 pub use engine::*;
 
 pub use afterimage_fs as fs;
+pub use afterimage_host::{error, event, host};
 pub use entry::{Entry, EntryId, EntryKind, EntryRef, HardState, SnapshotMeta};
 pub use error::{Corruption, Error, Op, Result};
 pub use event::{Event, Phase, Role};

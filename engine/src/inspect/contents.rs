@@ -7,8 +7,8 @@ use crate::ids::Index;
 use crate::job::run_now;
 use crate::log::open_segment::SharedSegment;
 use crate::recovery::survey_files;
-use crate::report::Report;
 use crate::snapshot::SnapshotReader;
+use crate::store::Report;
 
 /// The data of a directory. Keep its [`Inspector`], which holds the lock.
 #[derive(Debug)]

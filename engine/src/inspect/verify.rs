@@ -21,9 +21,9 @@ use crate::log::segment::{self, GENERATION_AT, SegmentHeader};
 use crate::recovery::{LOCK, survey};
 use crate::repair::aside::is_aside;
 use crate::repair::file;
-use crate::report::Report;
 use crate::shared::reserve;
 use crate::snapshot::{self, SnapshotReader};
+use crate::store::Report;
 
 /// The result of examining a directory.
 #[derive(Debug)]

@@ -23,6 +23,8 @@
 //! one. The header also states how far the log was durable at that time: normally up to its end.
 //! If a caller had appended without a sync, `unproven` is not 0, and the version is 2.
 
+pub use afterimage_host::store::parse_segment_name as parse_name;
+
 use crate::bytes::{Put, SECTOR, Sector, VERSION_MEMBER, fields, seal};
 use crate::dir::Dir;
 use crate::fs::SyncMode;
@@ -212,21 +214,6 @@ fn put_digits(field: &mut [u8], mut number: u64, radix: u64) {
         *digit = b"0123456789abcdef"[(number % radix) as usize];
         number /= radix;
     }
-}
-
-/// The base and the generation in a segment's name. If the header differs, the header is right.
-pub fn parse_name(name: &str) -> Option<(Index, u64)> {
-    let (base, generation) = name
-        .strip_prefix("log-")?
-        .strip_suffix(".seg")?
-        .split_once('-')?;
-    if base.len() != 20 || generation.len() != 16 {
-        return None;
-    }
-    Some((
-        Index(base.parse().ok()?),
-        u64::from_str_radix(generation, 16).ok()?,
-    ))
 }
 
 /// A position between two records.

@@ -11,8 +11,8 @@ use crate::raft::history::TermStart;
 use crate::rule::rule;
 use crate::store::{SnapshotReader, SnapshotSource, Store};
 
+use super::StateMachine;
 use super::checkpoint::Checkpoint;
-use super::machine::StateMachine;
 use super::request::Reply;
 use super::session::{Command, Decoder, Frozen, Limits, Seen, Sessions};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::error::Result;
 use crate::ids::{Index, NodeId};
-use crate::raft::message::Body;
+use crate::raft::Body;
 use crate::raft::{Message, SnapshotRead};
 use crate::store::{SnapshotReader, Store};
 

@@ -39,9 +39,11 @@
 
 use std::collections::BTreeMap;
 
+pub use afterimage_host::raft::{Change, Refused};
+
 use super::core::{Raft, State};
 use super::quorum;
-use super::{LogView, NotLeader};
+use super::LogView;
 use crate::defensive::defensive;
 use crate::entry::EntryKind;
 use crate::error::Result;
@@ -49,55 +51,6 @@ use crate::event::Why;
 use crate::ids::{Index, NodeId, Term};
 use crate::membership::{Membership, encode_membership};
 use crate::rule::rule;
-
-/// One step from a membership to the next.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Change {
-    /// A new server, which starts with an empty log and an empty membership. It
-    /// receives the log and does not vote.
-    AddLearner(NodeId),
-    /// A learner that has caught up becomes a voter.
-    Promote(NodeId),
-    /// A voter or a learner leaves the cluster. If its disk was lost, its ID must not be used
-    /// again, because no other server can keep the promises that it made.
-    Remove(NodeId),
-}
-
-/// Why a leader refuses a request. Nothing was changed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Refused {
-    #[error("this member does not lead")]
-    NotLeader(NotLeader),
-    #[error("the leadership is being handed to member {to}: try there, or again")]
-    HandingOver { to: NodeId },
-    #[error("the membership of index {index} is not committed yet: try again")]
-    ChangePending { index: Index },
-    #[error("the leader has not committed an entry of its own term yet: try again")]
-    CommitUnknown,
-    #[error("member {0} is already in the cluster")]
-    IsMember(NodeId),
-    #[error("member {0} is not in the cluster")]
-    NotMember(NodeId),
-    #[error("member {0} is not a learner: add it as one first")]
-    NotLearner(NodeId),
-    #[error("member {0} is not a voter")]
-    NotVoter(NodeId),
-    #[error("member {0} does not have all committed entries yet: try again")]
-    NotCaughtUp(NodeId),
-    #[error("member {0} is the last voter")]
-    LastVoter(NodeId),
-}
-
-impl Refused {
-    /// The member to retry at. `this`: the member that refused.
-    pub fn leader(&self, this: NodeId) -> Option<NodeId> {
-        match *self {
-            Refused::NotLeader(NotLeader { leader }) => leader,
-            Refused::HandingOver { to } => Some(to),
-            _ => Some(this),
-        }
-    }
-}
 
 impl Raft {
     /// Proposes a change of the membership, and returns its position. The change is in effect

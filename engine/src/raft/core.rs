@@ -9,6 +9,8 @@
 use std::collections::BTreeMap;
 use std::mem;
 
+pub use afterimage_host::raft::NotLeader;
+
 use super::durability::Durability;
 use super::history::{History, TermStart};
 use super::leader::Leader;
@@ -26,12 +28,6 @@ use crate::knob::{Knob, Limit};
 use crate::membership::Membership;
 use crate::repair::{Doubt, Position};
 use crate::rule::rule;
-
-/// Only the leader can do this. `leader` is its ID, if known.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct NotLeader {
-    pub leader: Option<NodeId>,
-}
 
 /// One member's Raft.
 ///

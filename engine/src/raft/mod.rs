@@ -19,8 +19,7 @@ mod handover;
 pub(crate) mod history;
 mod leader;
 mod members;
-pub mod message;
-mod progress;
+pub mod progress;
 mod quorum;
 mod reads;
 mod serving;
@@ -37,7 +36,7 @@ pub use self::config::Config;
 pub use self::core::{NotLeader, Raft};
 pub use self::progress::PeerProgress;
 pub use self::serving::MajorityAtRisk;
-pub use message::{Body, Message};
+pub use afterimage_host::raft::{Body, Message};
 
 use crate::entry::{Entry, HardState, SnapshotMeta};
 use crate::error::Result;

@@ -16,10 +16,10 @@ use crate::knob::{Knob, Limit};
 use crate::log::segment;
 use crate::options::Options;
 use crate::repair::aside;
-use crate::report::Report;
 use crate::rule::rule;
 use crate::shared::{Hint, MemberState, Recovered, Shared, State, reserve};
 use crate::sometimes::sometimes;
+use crate::store::Report;
 
 /// With more unneeded segments than this, an open removes some itself and does not leave them all
 /// to the cleaner.

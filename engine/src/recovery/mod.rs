@@ -55,11 +55,11 @@ use crate::log::open_segment::SharedSegment;
 use crate::log::segment::Mark;
 use crate::log::torn::is_unwritten_in;
 use crate::options::Options;
-use crate::report::Report;
 use crate::rule::rule;
 use crate::shared::Shared;
 use crate::snapshot::SnapshotReader;
 use crate::sometimes::sometimes;
+use crate::store::Report;
 
 /// The process that has a directory open holds this file's lock.
 pub(crate) const LOCK: &str = "LOCK";

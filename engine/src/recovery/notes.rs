@@ -6,9 +6,9 @@ use crate::dir::Handle;
 use crate::event::Event;
 use crate::host::Env;
 use crate::log::open_segment::SharedSegment;
-use crate::report::Report;
 use crate::rule::rule;
 use crate::sometimes::sometimes;
+use crate::store::Report;
 
 /// Sends each decision to `Env::observe` at once, and adds it to the report that the open returns.
 #[derive(Default)]

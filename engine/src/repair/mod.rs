@@ -12,22 +12,21 @@
 //! | notice that two histories have forked | `raft/history.rs`, `outline.rs`, `protocol/` |
 
 pub(crate) mod aside;
-mod doubt;
 pub(crate) mod envelope;
-mod event;
 pub(crate) mod file;
 pub(crate) mod holdings;
 pub(crate) mod memory;
 pub(crate) mod outline;
 pub(crate) mod protocol;
+mod status;
 pub(crate) mod survey;
 pub(crate) mod wire;
 
-pub use self::doubt::{Doubt, Position};
+pub use afterimage_host::repair::{Doubt, Outlook, Position, RepairEvent};
+
 pub use self::envelope::Envelope;
-pub use self::event::{Outlook, RepairEvent, RepairStatus};
 pub use self::holdings::{Holdings, Span};
-use crate::error::{Corruption, Error, Op};
+pub use self::status::RepairStatus;
 
 /// The settings of a member's repair. Begin with the default, and assign fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,26 +44,6 @@ impl Default for RepairOptions {
         RepairOptions {
             scrub_bytes_per_tick: 256 << 10,
             aside_bytes_max: 256 << 20,
-        }
-    }
-}
-
-impl Error {
-    /// Whether a file is corrupt, unreadable or missing, so that a member can
-    /// [repair](crate::node::Node::prepare_repair) it. A file of another log or of another state
-    /// machine is an operator's mistake, and no damage.
-    pub fn is_damage(&self) -> bool {
-        match self {
-            Error::Corrupt { what, .. } => {
-                !matches!(what, Corruption::Foreign | Corruption::State(_))
-            }
-            Error::Io { op: Op::Read, .. } => !self.is_shortage(),
-            Error::Io {
-                op: Op::Open,
-                source,
-                ..
-            } => source.kind() == std::io::ErrorKind::NotFound,
-            _ => false,
         }
     }
 }

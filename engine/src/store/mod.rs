@@ -19,13 +19,13 @@ use std::sync::{Arc, Weak};
 #[allow(deprecated)]
 pub use crate::deprecated::{Hinter, Preparer};
 pub use crate::options::Options;
-pub use crate::report::Report;
 pub use crate::shared::Ticket;
 pub use crate::snapshot::SnapshotReader;
 pub use crate::tasks::{
     Cleaner, CommitHintWriter, Install, Installed, Preallocator, SnapshotSource, Tasks, Upkeep,
     Writer,
 };
+pub use afterimage_host::store::Report;
 pub use reader::LogReader;
 pub use scan::LogScan;
 pub use status::Status;

@@ -1,8 +1,9 @@
 //! Streams a snapshot into a temporary file (format: `snapshot/mod.rs`). `save.rs` and `install.rs`
 //! call `create`, `pull` or `push`, `finish_data` and `finish`; then `publish.rs` renames the file.
 
-use std::io;
 use std::sync::Arc;
+
+pub use afterimage_host::store::SnapshotSource;
 
 use crate::dir::{EarlyWriteback, Handle};
 use crate::entry::SnapshotMeta;
@@ -19,38 +20,6 @@ use crate::snapshot::{
 
 /// Write-back is started after every this many bytes, so that the final sync has less to do.
 const WRITE_BACK: Limit<u64> = Limit(8 << 20, Knob::WriteBackBytes);
-
-/// A frozen state of a state machine, read once from start to end.
-pub trait SnapshotSource: Send {
-    /// Appends up to about `max` bytes to `out`. Returns `false` once everything was given.
-    fn read(&mut self, out: &mut Vec<u8>, max: usize) -> bool;
-
-    /// What the store calls in place of `read`, for a source that can fail. After an error the
-    /// snapshot is not saved, and the one before it stays.
-    fn try_read(&mut self, out: &mut Vec<u8>, max: usize) -> io::Result<bool> {
-        Ok(self.read(out, max))
-    }
-}
-
-/// A state that is in memory as bytes.
-impl<T: AsRef<[u8]> + Send> SnapshotSource for io::Cursor<T> {
-    fn read(&mut self, out: &mut Vec<u8>, max: usize) -> bool {
-        let all = self.get_ref().as_ref();
-        let rest = &all[(self.position() as usize).min(all.len())..];
-        let (piece, more) = rest.split_at(max.min(rest.len()));
-        out.extend_from_slice(piece);
-        let (given, is_all) = (piece.len() as u64, more.is_empty());
-        self.set_position(self.position() + given);
-        !is_all
-    }
-}
-
-/// No state at all: the snapshot only says where the log begins.
-impl SnapshotSource for io::Empty {
-    fn read(&mut self, _: &mut Vec<u8>, _: usize) -> bool {
-        false
-    }
-}
 
 /// A snapshot that is being written into its file, chunk by chunk.
 pub(crate) struct SnapshotWriter {

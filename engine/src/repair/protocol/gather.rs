@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use afterimage_host::repair::Status;
+
 use super::awaited::Roster;
 use super::{Context, Protocol};
 use crate::defensive::defensive;
@@ -121,7 +123,9 @@ impl Protocol {
         if knows_cluster && now - self.gather.advanced_tick >= PATIENCE_TIMEOUTS * timeout {
             let status = self.status(cx.raft, cx.raft.doubt().max(cx.disk.saved_doubt()));
             if self.gather.reported.replace(status.clone()).as_ref() != Some(&status) {
-                self.outputs.events.push(RepairEvent::Waiting(status));
+                self.outputs
+                    .events
+                    .push(RepairEvent::Waiting(Status::new(status)));
             }
         }
         self.fetch(cx).map(drop)

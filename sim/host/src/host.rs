@@ -1,4 +1,4 @@
-//! What the engine needs from its *host*, the program or the simulator that runs it: a filesystem,
+//! What a member needs from its *host*, the program or the simulator that runs it: a filesystem,
 //! a clock, entropy and an observer.
 
 use std::fmt;
@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crate::event::Event;
 use crate::fs::Fs;
 
-/// The engine's only access to the outside. Production passes the real clock and the operating
+/// A member's only access to the outside. Production passes the real clock and the operating
 /// system's entropy; the simulator passes its own.
 #[derive(Clone)]
 pub struct Host {
@@ -22,7 +22,7 @@ pub trait Env: Send + Sync {
     fn now_ms(&self) -> i64;
     /// Entropy: segment nonces, names of temporary files, election timeouts.
     fn random(&self) -> u64;
-    /// Sees every decision of the engine and the node, in order.
+    /// Sees every decision of the store and the node, in order.
     fn observe(&self, event: Event);
     /// Whether to emit [`Event::Appended`]. It costs a checksum of each entry, so a host that does
     /// not use it should return `false`.

@@ -3,11 +3,10 @@
 //! The simulator builds its trace, coverage counters and checks on them. A production host can use
 //! them for logs and metrics.
 
-use crate::entry::{EntryId, HardState, SnapshotMeta};
+use crate::entry::{EntryId, HardState, Membership, SnapshotMeta};
 use crate::ids::{Index, NodeId, Term};
-use crate::membership::Membership;
 use crate::repair::RepairEvent;
-use crate::report::Report;
+use crate::store::Report;
 
 /// Which protocol is running. A phase begins before its first file operation and ends after its
 /// last one, so a crash between them falls into the phase.

@@ -1,4 +1,4 @@
-//! The engine's errors. A message names the file, the offset and the remedy, where there is one.
+//! The errors of a store. A message names the file, the offset and the remedy, where there is one.
 
 use std::fmt;
 use std::io;
@@ -64,8 +64,26 @@ pub enum Error {
 }
 
 impl Error {
+    /// Whether a file is corrupt, unreadable or missing, so that a member can
+    /// repair it. A file of another log or of another state
+    /// machine is an operator's mistake, and no damage.
+    pub fn is_damage(&self) -> bool {
+        match self {
+            Error::Corrupt { what, .. } => {
+                !matches!(what, Corruption::Foreign | Corruption::State(_))
+            }
+            Error::Io { op: Op::Read, .. } => !self.is_shortage(),
+            Error::Io {
+                op: Op::Open,
+                source,
+                ..
+            } => source.kind() == std::io::ErrorKind::NotFound,
+            _ => false,
+        }
+    }
+
     /// There is already a file with the name that was to be created.
-    pub(crate) fn exists(path: &std::path::Path) -> Self {
+    pub fn exists(path: &std::path::Path) -> Self {
         Error::Io {
             op: Op::Create,
             path: path.to_owned(),
@@ -75,7 +93,7 @@ impl Error {
 
     /// Whether the system was short of something that may become available again: space, file
     /// descriptors or memory. Such an error does not endanger data that was written earlier.
-    pub(crate) fn is_shortage(&self) -> bool {
+    pub fn is_shortage(&self) -> bool {
         let Error::Io { source, .. } = self else {
             return false;
         };

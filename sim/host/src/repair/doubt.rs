@@ -7,27 +7,31 @@ use crate::ids::{Index, Term};
 
 /// The end of a log. Positions are ordered as Raft orders logs in an election.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub struct Position {
     pub term: Term,
     pub index: Index,
 }
 
 impl Position {
+    #[inline]
     pub fn new(term: Term, index: Index) -> Self {
         Position { term, index }
     }
 
-    pub(crate) fn of(entry: &Entry) -> Self {
+    /// The end of a log whose last entry this is.
+    #[inline]
+    pub fn of(entry: &Entry) -> Self {
         Position::new(entry.term, entry.index)
     }
 
     /// At or after the end of any log of a member whose term is `term`.
-    pub(crate) fn open_ended(term: Term) -> Self {
+    #[inline]
+    pub fn open_ended(term: Term) -> Self {
         Position::new(term, Index(u64::MAX))
     }
 
     /// Whether the index is unknown, and may be any of this term.
+    #[inline]
     pub fn is_open_ended(self) -> bool {
         self == Position::open_ended(self.term)
     }
@@ -45,7 +49,6 @@ impl fmt::Display for Position {
 
 /// What a member may have forgotten. A greater doubt includes the smaller ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub enum Doubt {
     /// It may have acknowledged entries up to here, and votes as if it still had them.
     Entries(Position),

@@ -1,12 +1,9 @@
 //! What a member reports about damage and its repair.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
-use super::holdings::Salvage;
-use super::wire::Wire;
-use super::{Doubt, Holdings};
+use super::{Doubt, Status};
 use crate::ids::{Index, NodeId};
 
 /// The content of an [`Event::Repair`](crate::Event::Repair).
@@ -14,46 +11,37 @@ use crate::ids::{Index, NodeId};
 #[non_exhaustive]
 pub enum RepairEvent {
     /// A damaged file was moved to `kept_as`.
-    #[non_exhaustive]
     SetAside { path: PathBuf, kept_as: PathBuf },
     /// A damaged file is deleted, to stay within the limit or to make room.
-    #[non_exhaustive]
     Dropped { path: PathBuf },
     /// This member is in doubt. `noticed_by`: the peer that remembers more than this disk does.
-    #[non_exhaustive]
     InDoubt {
         doubt: Doubt,
         noticed_by: Option<NodeId>,
     },
     /// A peer that this member has met before says that it is in doubt.
-    #[non_exhaustive]
     PeerInDoubt { id: NodeId },
     /// Without a leader, entries were taken from a peer, or from this member's files set aside.
-    #[non_exhaustive]
     Fetched {
         from: NodeId,
         first: Index,
         last: Index,
     },
     /// Without a leader, the last piece of a snapshot up to `last` was taken from a peer.
-    #[non_exhaustive]
     FetchedSnapshot { from: NodeId, last: Index },
     /// This member's history has forked from that of too many peers.
     /// It stops: see [`Error::Forked`](crate::Error::Forked).
-    #[non_exhaustive]
     Diverged { noticed_by: NodeId },
     /// As an operator has agreed, this member gives up what no member has.
     LossAccepted(Outlook),
     /// There is no leader, and no entry can be fetched. Reported again whenever the status changes.
-    Waiting(RepairStatus),
+    Waiting(Status),
     /// The doubt has ended: this is a full member again.
     Repaired,
     /// The scrub has found this much intact.
-    #[non_exhaustive]
     Scrubbed { bytes: u64 },
     /// This member and a peer have different histories, from `index` on at the latest. They take no
     /// messages from each other.
-    #[non_exhaustive]
     Forked { peer: NodeId, index: Index },
     /// This member has no entry, and doubts its votes because it may have lost a directory. It is
     /// new, unless a peer's memory of it leads to `InDoubt`.
@@ -123,7 +111,6 @@ impl fmt::Display for RepairEvent {
 
 /// What is left to a waiting cluster if an operator accepts the loss.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub struct Outlook {
     /// The end of the best log that all members together have.
     pub kept: Index,
@@ -143,73 +130,5 @@ impl fmt::Display for Outlook {
         } else {
             write!(f, "loses the entries {} to {known}", kept.next())
         }
-    }
-}
-
-/// One member's view of the repairs in its cluster. The default says that there are none.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub struct RepairStatus {
-    /// What this member may have forgotten.
-    pub doubt: Option<Doubt>,
-    /// The peers that were in doubt when they were last heard. A leader hears all of them.
-    pub peers_in_doubt: Vec<NodeId>,
-    /// While a member is in doubt and there is no leader: what this member and the peers that it
-    /// hears have.
-    pub holdings: BTreeMap<NodeId, Holdings>,
-    /// The first and last index of each range that one of them has lost, and none has intact.
-    pub missing: Vec<(Index, Index)>,
-    /// The peers that this member must hear before a loss can be accepted, and does not. One of them
-    /// may have been removed: this member can't know that.
-    pub unheard: Vec<NodeId>,
-    /// The peers whose history has forked from this member's.
-    pub forked: Vec<NodeId>,
-}
-
-impl RepairStatus {
-    /// For a transport.
-    pub fn to_bytes(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        self.put(&mut out);
-        out
-    }
-
-    /// The inverse of [`RepairStatus::to_bytes`]. Bytes that a later version has added are ignored.
-    pub fn from_bytes(mut bytes: &[u8]) -> Option<Self> {
-        Wire::take(&mut bytes)
-    }
-}
-
-impl fmt::Display for RepairStatus {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut parts = Vec::from_iter(
-            self.forked
-                .iter()
-                .map(|id| format!("member {id} has another history")),
-        );
-        for (first, last) in &self.missing {
-            parts.push(if first == last {
-                format!("entry {first} has no intact copy")
-            } else {
-                format!("the entries {first} to {last} have no intact copy")
-            });
-        }
-        for (id, holdings) in &self.holdings {
-            parts.push(format!("member {id} {holdings}"));
-        }
-        if let Some(best) = Salvage::of(&self.holdings).filter(|_| self.holdings.len() > 1) {
-            parts.push(format!("together they have a log up to {}", best.end.index));
-        }
-        let unheard = self.unheard.iter();
-        parts.extend(unheard.map(|id| format!("member {id} is not heard")));
-        if self.holdings.is_empty() {
-            parts.extend(self.doubt.map(|doubt| format!("this member {doubt}")));
-            let peers = self.peers_in_doubt.iter();
-            parts.extend(peers.map(|id| format!("member {id} is being repaired")));
-        }
-        if parts.is_empty() {
-            parts.push("no repair is under way".to_owned());
-        }
-        f.write_str(&parts.join("; "))
     }
 }
