@@ -2,10 +2,6 @@
 
 pub use afterimage_host::entry::{Entry, EntryId, EntryKind, EntryRef, HardState, SnapshotMeta};
 
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use crate::deprecated::Membership;
-
 /// Copies of the first entries: as many as fit in `max_bytes` of data, but at least one.
 pub(crate) fn fitting<'a>(
     entries: impl Iterator<Item = &'a Entry>,

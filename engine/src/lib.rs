@@ -66,7 +66,6 @@
 mod bytes;
 mod commit_hint;
 mod defensive;
-mod deprecated;
 mod dir;
 pub mod entry;
 pub mod format;

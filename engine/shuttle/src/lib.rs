@@ -18,7 +18,6 @@ mod engine {
     pub mod bytes;
     pub mod commit_hint;
     pub mod defensive;
-    pub mod deprecated;
     pub mod dir;
     pub mod entry;
     pub mod format;

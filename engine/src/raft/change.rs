@@ -41,9 +41,9 @@ use std::collections::BTreeMap;
 
 pub use afterimage_host::raft::{Change, Refused};
 
+use super::LogView;
 use super::core::{Raft, State};
 use super::quorum;
-use super::LogView;
 use crate::defensive::defensive;
 use crate::entry::EntryKind;
 use crate::error::Result;

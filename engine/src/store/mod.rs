@@ -15,9 +15,6 @@ mod status;
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use crate::deprecated::{Hinter, Preparer};
 pub use crate::options::Options;
 pub use crate::shared::Ticket;
 pub use crate::snapshot::SnapshotReader;
