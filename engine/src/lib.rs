@@ -1,8 +1,8 @@
 #![doc = include_str!("../README.md")]
 //!
 //! One directory holds a log of entries, the hard state (term and vote) and the current snapshot. A
-//! [`store::Store`] is opened in it. Submitting a batch returns a *ticket*, a sequence number to
-//! wait for. [`threads::Threads`] writes the batches, with one sync for all callers that wait.
+//! [`Store`] is opened in it. Submitting a batch returns a *ticket*, a sequence number to
+//! wait for. [`Threads`] writes the batches, with one sync for all callers that wait.
 //!
 //! Where to begin: `docs/raft-log.md` shows with examples how to use the log under your own Raft;
 //! [`node`] is a replica with the Raft of this crate; `docs/internals/format.md` describes the bytes of
@@ -12,17 +12,17 @@
 //!
 //! | when this returns `Ok` | this survives a power cut |
 //! |---|---|
-//! | [`Store::open`](store::Store::open), as a finished job | everything that its [`Report`](store::Report) states: log, hard state, snapshot; also the directory's own name |
-//! | [`Store::submit`](store::Store::submit), [`Threads::append`](threads::Threads::append), [`queue`](threads::Threads::queue) | nothing yet; readers see it |
-//! | [`Threads::wait`](threads::Threads::wait), or [`Store::persisted`](store::Store::persisted) has reached the ticket | the batch and all before it: first its hard state, then its entries; the entries that they replaced never come back |
-//! | [`Store::submit_unsynced`](store::Store::submit_unsynced), [`Threads::append_unsynced`](threads::Threads::append_unsynced) | nothing, even when it is written, until [`Threads::sync`](threads::Threads::sync), a wait for its ticket or a later one, or the close; a power cut leaves a prefix of it |
-//! | [`truncate_suffix`](threads::Threads::truncate_suffix), then the wait | the truncation: no entry of the suffix comes back |
-//! | [`save_snapshot`](threads::Threads::save_snapshot) (`true`) | the snapshot; only after that does the cleaner remove what it covers |
-//! | [`Threads::install`](threads::Threads::install), or [`Install::outcome`](store::Install::outcome) is there | the snapshot; and, if the log did not have its last entry, the removal of the log |
+//! | [`Store::open`], as a finished job | everything that its [`Report`](store::Report) states: log, hard state, snapshot; also the directory's own name |
+//! | [`Store::submit`], [`Threads::append`], [`queue`](Threads::queue) | nothing yet; readers see it |
+//! | [`Threads::wait`], or [`Store::persisted`] has reached the ticket | the batch and all before it: first its hard state, then its entries; the entries that they replaced never come back |
+//! | [`Store::submit_unsynced`], [`Threads::append_unsynced`] | nothing, even when it is written, until [`Threads::sync`], a wait for its ticket or a later one, or the close; a power cut leaves a prefix of it |
+//! | [`truncate_suffix`](Threads::truncate_suffix), then the wait | the truncation: no entry of the suffix comes back |
+//! | [`save_snapshot`](Threads::save_snapshot) (`true`) | the snapshot; only after that does the cleaner remove what it covers |
+//! | [`Threads::install`], or [`Install::outcome`](store::Install::outcome) is there | the snapshot; and, if the log did not have its last entry, the removal of the log |
 //! | [`Cleaner::step`](store::Cleaner::step), [`Preallocator::step`](store::Preallocator::step) | nothing that is needed: even if a crash undoes their work, the next open has the same result |
-//! | [`hint_commit`](threads::Threads::hint_commit), [`CommitHintWriter::step`](store::CommitHintWriter::step) | perhaps the hint: it is never synced, and correct whether or not it survives |
+//! | [`hint_commit`](Threads::hint_commit), [`CommitHintWriter::step`](store::CommitHintWriter::step) | perhaps the hint: it is never synced, and correct whether or not it survives |
 //! | `Err` from a write or a sync | unknown: the store is *poisoned* (it acknowledges nothing more), and only the next open shows what is durable |
-//! | `Stalled`: the disk is full | no change: the batch is kept, and tried again in a new segment. [`reserve_bytes`](store::Options::reserve_bytes) are held back for a snapshot, which makes room |
+//! | `Stalled`: the disk is full | no change: the batch is kept, and tried again in a new segment. [`reserve_bytes`](Options::reserve_bytes) are held back for a snapshot, which makes room |
 //! | [`Event::PutOff`] | no change: background work failed, and no acknowledgement depends on it |
 //!
 //! Acknowledged entries stay until a truncation removes them or a snapshot covers them. Of the
@@ -84,11 +84,9 @@ mod planted;
 pub mod raft;
 mod recovery;
 pub mod repair;
-#[doc(hidden)]
 pub mod rule;
 mod shared;
 mod snapshot;
-#[doc(hidden)]
 pub mod sometimes;
 pub mod store;
 mod sync;
@@ -103,19 +101,39 @@ pub use host::{Env, Host};
 pub use ids::{Index, NodeId, Term};
 pub use job::{Job, Step};
 pub use membership::Membership;
+pub use store::{Batch, Options, Store};
+pub use threads::Threads;
 
 /// For the other crates of Afterimage. The promise of compatibility does not cover it.
 #[doc(hidden)]
 pub mod __private {
+    pub use crate::sometimes::Knob;
     #[cfg(feature = "sometimes")]
-    pub use crate::defensive::take_branch;
-    pub use crate::knob::Knob;
-    pub use crate::node::server_hooks::{
-        can_query, forgive_backlog, hold_log, is_restoring, lend_for_queries, rank_successors,
-        replaces_unchecked, snapshot_in,
-    };
-    pub use crate::repair::file::OUTVOTED;
-    pub use crate::store::lone_member::MemberStore;
+    pub use crate::sometimes::take_branch;
+    pub use crate::store::MemberStore;
+
+    use crate::node::{Loan, Node, StateMachine};
+    use crate::repair::Envelope;
+    use crate::{Index, NodeId};
+
+    pub fn rank_successors<S: StateMachine>(node: &mut Node<S>, unready: Vec<NodeId>) {
+        node.rank_successors(unready);
+    }
+    pub fn hold_log<S: StateMachine>(node: &mut Node<S>, is_held: bool) {
+        node.hold_log(is_held);
+    }
+    pub fn can_query<S: StateMachine>(node: &Node<S>) -> bool {
+        node.can_query()
+    }
+    pub fn lend_for_queries<S: StateMachine>(node: &mut Node<S>) -> Option<Loan<S>> {
+        node.lend_for_queries()
+    }
+    pub fn replaces_unchecked<S: StateMachine>(node: &Node<S>, envelope: &Envelope) -> bool {
+        node.replaces_unchecked(envelope)
+    }
+    pub fn snapshot_in(envelope: &Envelope) -> Option<Index> {
+        envelope.snapshot_end()
+    }
 }
 
 /// The filesystem that the engine is written against.

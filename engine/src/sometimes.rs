@@ -1,8 +1,13 @@
 //! Coverage counters for rare paths in the engine that emit no `Event`. The simulator collects them
-//! with `take`, so that a test campaign can report the paths that it never reached.
+//! with `take`, so that a test campaign can report the paths that it never reached. A [`Knob`]
+//! makes some of those paths frequent.
 
 #[cfg(feature = "sometimes")]
 use std::cell::Cell;
+
+#[cfg(feature = "sometimes")]
+pub use crate::defensive::take_branch;
+pub use crate::knob::Knob;
 
 /// Counts that this thread has reached this place. With a condition, counts only if it is true.
 /// Without the feature `sometimes` it does nothing, and the condition is not evaluated.

@@ -244,14 +244,15 @@ impl<S: StateMachine> Node<S> {
         }))
     }
 
-    /// Whether [`Node::lend_idle_machine`] would hand it out.
-    pub(super) fn can_lend_idle_machine(&self) -> bool {
+    /// Whether [`Node::lend_for_queries`] would hand out the state machine.
+    pub fn can_query(&self) -> bool {
         self.replica.is_at_home() && self.lends_machine() && self.receiving.may_apply()
     }
 
-    /// Hands out the state machine without work, for queries of the host's own.
-    pub(super) fn lend_idle_machine(&mut self) -> Option<Loan<S>> {
-        if !self.can_lend_idle_machine() {
+    /// Hands out the state machine without work, for queries that the host schedules itself: a fair
+    /// share of time needs a clock. The host does not step this loan.
+    pub fn lend_for_queries(&mut self) -> Option<Loan<S>> {
+        if !self.can_query() {
             return None;
         }
         self.replica.lent_at = (self.applied_index(), self.replica.applied_term());
@@ -295,7 +296,7 @@ impl<S: StateMachine> Node<S> {
         self.apply_committed()
     }
 
-    /// Whether [`Node::lend_machine`] would hand it out.
+    /// Whether [`Node::lend_machine`] would hand out the state machine.
     pub fn has_machine_work(&self) -> bool {
         let Some(home) = self.replica.home.as_ref().filter(|_| self.lends_machine()) else {
             return false;

@@ -31,9 +31,9 @@ mod repair;
 mod replica;
 mod request;
 mod save;
-pub(crate) mod server_hooks;
 pub mod session;
 mod space;
+mod steering;
 mod transfer;
 
 pub use self::builder::NodeBuilder;
@@ -118,7 +118,7 @@ pub struct Node<S> {
     reads: Option<Reads>,
     /// What the store was last told to keep for followers that are catching up.
     retained_from: Option<Index>,
-    /// See `server_hooks::hold_log`.
+    /// See [`Node::hold_log`].
     is_log_held: bool,
     clients: Clients,
     /// The replies. The messages are in the `repairer`.

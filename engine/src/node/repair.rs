@@ -131,6 +131,12 @@ impl<S: StateMachine> Node<S> {
         self.repairer.protocol.accepts(envelope, &self.raft)
     }
 
+    /// Whether the node would install the envelope's snapshot, although its sender has forgotten the
+    /// term of the node's commit index.
+    pub fn replaces_unchecked(&self, envelope: &Envelope) -> bool {
+        envelope.lacks_term_of(self.known_commit()) && self.knows_sender(envelope)
+    }
+
     pub(super) fn is_of_own_history(&self, envelope: &Envelope) -> bool {
         (self.repairer.protocol).is_of_own_history(envelope, &self.raft)
     }

@@ -232,7 +232,6 @@ impl Raft {
 
     fn resign(&mut self) {
         self.abstain_ticks = self.timeouts(STUCK_TIMEOUTS);
-        // `Why` is released, and has no variant for this.
         self.become_follower(self.term(), None, None);
     }
 

@@ -279,7 +279,7 @@ impl Envelope {
     }
 
     /// The last index of the snapshot of which it carries a piece.
-    pub(crate) fn snapshot_end(&self) -> Option<Index> {
+    pub fn snapshot_end(&self) -> Option<Index> {
         match (self.message().map(|it| &it.body), self.note()) {
             (Some(Body::Snapshot { meta, .. }), _) | (_, Some(Note::Piece(Piece { meta, .. }))) => {
                 Some(meta.last_index)

@@ -25,6 +25,7 @@ pub(crate) mod wire;
 pub use afterimage_host::repair::{Doubt, Outlook, Position, RepairEvent};
 
 pub use self::envelope::Envelope;
+pub use self::file::OUTVOTED;
 pub use self::holdings::{Holdings, Span};
 pub use self::status::RepairStatus;
 

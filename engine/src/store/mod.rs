@@ -5,7 +5,7 @@
 //! [`Store::persisted`] reports which batches are durable. A store starts no threads: its *host*
 //! (`Threads`, or your own loop) must step the writer and the other [`Tasks`].
 
-pub(crate) mod lone_member;
+mod lone_member;
 mod member;
 mod read;
 mod reader;
@@ -23,6 +23,7 @@ pub use crate::tasks::{
     Writer,
 };
 pub use afterimage_host::store::Report;
+pub use lone_member::MemberStore;
 pub use reader::LogReader;
 pub use scan::LogScan;
 pub use status::Status;

@@ -35,7 +35,7 @@ async fn check_member(shared: &Shared) -> Result<()> {
     if found.is_intact() || (is_being_saved && memory.is_some()) {
         return Ok(());
     }
-    // `Corruption` is released, and has no variant for this file.
+    // The caller repairs the file whatever the kind of damage, so it has no kind of its own.
     Err(handle.corrupt(0, Corruption::DurableRecord))
 }
 

@@ -93,7 +93,7 @@ fn a_cluster_goes_on_when_another_program_takes_all_free_space() {
 #[test]
 #[cfg(feature = "mutants")]
 fn a_cluster_that_readers_have_filled_recovers_without_them() {
-    use afterimage_engine::__private::take_branch;
+    use afterimage_engine::sometimes::take_branch;
     for (disk_kib, state_kib) in [(300, 4), (600, 40), (600, 70)] {
         for cuts_power in [false, true] {
             let mut cluster = Cluster::new([disk_kib; 3], state_kib);

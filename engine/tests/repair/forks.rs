@@ -4,7 +4,6 @@ use std::assert_matches;
 use std::fs;
 use std::sync::Arc;
 
-use afterimage_engine::__private::replaces_unchecked;
 use afterimage_engine::fs::OsFs;
 use afterimage_engine::inspect::Inspector;
 use afterimage_engine::node::Input;
@@ -199,7 +198,7 @@ fn a_snapshot_that_lacks_the_term_of_a_commit_is_taken_only_after_an_older_relea
         let history = [&[known.len() as u64 / 3], &known[..], &[last, last, 0]].concat();
         let envelope = peers.envelope_with(snapshot_piece(last), &history);
         assert_eq!(node.knows_sender(&envelope), is_taken);
-        assert_eq!(replaces_unchecked(&node, &envelope), is_unchecked);
+        assert_eq!(node.replaces_unchecked(&envelope), is_unchecked);
     }
 }
 

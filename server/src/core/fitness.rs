@@ -4,7 +4,6 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use afterimage_engine::__private::rank_successors;
 use afterimage_engine::Result;
 use afterimage_engine::rule::Rule;
 use tracing::{info, warn};
@@ -41,7 +40,7 @@ impl Core {
             .retain(|id, _| members.voters.contains(id) || members.learners.contains(id));
         let mut unready = members.voters.clone();
         unready.retain(|id| self.lags_at(*id).is_some());
-        rank_successors(&mut self.node, unready);
+        self.node.rank_successors(unready);
     }
 
     /// Up to where this peer is ready to serve, if that is over an election timeout behind this server.

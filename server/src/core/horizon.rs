@@ -14,7 +14,6 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use afterimage_engine::__private::{forgive_backlog, is_restoring};
 use afterimage_engine::Result;
 use afterimage_engine::rule::Rule;
 
@@ -125,7 +124,7 @@ impl Core {
         self.horizon.speed.tick_unless_idle();
         let room = (self.horizon).own_room(self.shared.config.election_timeout / 2);
         // No pause of the writes would shorten a restore.
-        let is_restoring = is_restoring(&self.node);
+        let is_restoring = self.node.is_restoring();
         (self.shared.headways).set_room(if is_restoring { u64::MAX } else { room });
 
         let voters = self.node.membership().voters.clone();
@@ -174,7 +173,7 @@ impl Core {
         let headways = &self.shared.headways;
         headways.set_needed(needed.keys().copied().collect());
         if headways.take_is_needed() && Rule::NeededFollowersTakeTheLog.is_kept() {
-            forgive_backlog(&mut self.node)?;
+            self.node.forgive_backlog()?;
         }
         Ok(())
     }

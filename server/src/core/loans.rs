@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use afterimage_engine::__private::{can_query, is_restoring, lend_for_queries};
 use afterimage_engine::Result;
 use afterimage_engine::node::Loan;
 use afterimage_engine::rule::Rule;
@@ -20,20 +19,20 @@ impl Core {
             let queries = lock(&self.queries);
             READ_TURNS.iter().any(|turn| queries.has_work(*turn))
         };
-        self.node.has_machine_work() || (can_query(&self.node) && has_queries())
+        self.node.has_machine_work() || (self.node.can_query() && has_queries())
     }
 
     pub fn lend_machine(&mut self) -> Result<Option<(Loan<Machine>, Turn)>> {
         let queries = lock(&self.queries);
         let turn = self.turns.choose(|turn| match turn {
             Turn::Log => self.node.has_machine_work(),
-            Turn::Reads | Turn::StaleReads => queries.has_work(turn) && can_query(&self.node),
+            Turn::Reads | Turn::StaleReads => queries.has_work(turn) && self.node.can_query(),
         });
         drop(queries);
         let loan = match turn {
             None => None,
             Some(Turn::Log) => self.node.lend_machine()?,
-            Some(Turn::Reads | Turn::StaleReads) => lend_for_queries(&mut self.node),
+            Some(Turn::Reads | Turn::StaleReads) => self.node.lend_for_queries(),
         };
         Ok(loan.zip(turn))
     }
@@ -47,7 +46,7 @@ impl Core {
         // The other kinds would otherwise make up for one long call with a pause as long.
         let charged = took.min(self.shared.config.election_timeout);
         self.turns.charge(turn, charged);
-        let before = (!is_restoring(&self.node)).then(|| self.node.applied_index());
+        let before = (!self.node.is_restoring()).then(|| self.node.applied_index());
         self.node.take_machine_back(loan)?;
         let applied = self.node.applied_index();
         if let Some(before) = before.filter(|before| *before < applied) {

@@ -20,7 +20,6 @@ mod upgrade;
 
 use std::sync::{Arc, Mutex};
 
-use afterimage_engine::__private::{hold_log, replaces_unchecked, snapshot_in};
 use afterimage_engine::node::{Input, Loan, Node, Output, Reply, Request};
 use afterimage_engine::raft::LogView;
 use afterimage_engine::repair::Envelope;
@@ -88,7 +87,7 @@ pub struct Core {
 
 impl Core {
     pub fn new(mut node: Node<Machine>, shared: Arc<Shared>, links: Links) -> Self {
-        hold_log(&mut node, shared.comparisons.holds_log());
+        node.hold_log(shared.comparisons.holds_log());
         Core {
             opened_index: node.store().status().last_index,
             node,
@@ -142,7 +141,7 @@ impl Core {
             self.links
                 .retain(self.node.membership(), self.node.leader());
         }
-        hold_log(&mut self.node, self.shared.comparisons.holds_log());
+        self.node.hold_log(self.shared.comparisons.holds_log());
         let now = rt::now();
         self.commands.tick(now);
         self.session_commands.tick(now);
@@ -210,7 +209,9 @@ impl Core {
         }
         let Err(why) = self.node.check_message(&envelope)? else {
             // The engine installs no snapshot of entries that it has committed.
-            let snapshot = snapshot_in(&envelope).filter(|last| *last > self.node.commit_index());
+            let snapshot = envelope
+                .snapshot_end()
+                .filter(|last| *last > self.node.commit_index());
             if snapshot.is_some_and(|last| {
                 !self
                     .shared
@@ -219,7 +220,7 @@ impl Core {
             }) {
                 return Ok(());
             }
-            if replaces_unchecked(&self.node, &envelope) {
+            if self.node.replaces_unchecked(&envelope) {
                 warn!(
                     node = self.shared.config.id.0,
                     "the snapshot of node {} replaces this server's log without a check for a fork: \
@@ -369,7 +370,8 @@ impl Core {
     fn send_envelopes(&mut self) {
         let comparisons = &self.shared.comparisons;
         let envelopes = self.node.outputs().filter_map(|output| match output {
-            Output::Send(envelope) => snapshot_in(&envelope)
+            Output::Send(envelope) => envelope
+                .snapshot_end()
                 .is_none_or(|last| comparisons.release_snapshot(envelope.receiver(), last))
                 .then_some(envelope),
             Output::Reply {

@@ -8,9 +8,9 @@ use std::ffi::OsString;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use afterimage_engine::__private::OUTVOTED;
 use afterimage_engine::format::{SECTOR, SnapshotHeader, parse_segment_name};
 use afterimage_engine::fs::{FileExt, Fs, SyncMode};
+use afterimage_engine::repair::OUTVOTED;
 use tracing::warn;
 
 use super::marks::DISPUTED;
