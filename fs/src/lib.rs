@@ -24,13 +24,14 @@ mod sync_write;
 /// What the simulators need from this crate. It is not part of the API.
 #[doc(hidden)]
 pub mod __private {
-    pub use crate::range_sync::take_requested_range;
-    pub use crate::sync_write::write_synchronously;
+    pub use crate::{take_requested_range, write_synchronously};
 }
 
 pub use ext::{FileExt, FsExt};
 #[cfg(target_os = "linux")]
 pub use os::{OsBuffered, OsFs, OsReadOnly};
+pub use range_sync::take_requested_range;
+pub use sync_write::write_synchronously;
 
 /// A filesystem, or a simulation of one.
 pub trait Fs: Send + Sync + fmt::Debug {
@@ -125,13 +126,13 @@ pub trait File: Send + Sync + fmt::Debug {
     /// Tells the system how a range will be used soon. The advice may be ignored. It has no
     /// effect on what is durable or read, and does not wait for the disk.
     fn advise(&self, _advice: Advice, _offset: u64, _len: u64) {}
-    /// Syncs the pages that hold these bytes, as `msync` does.
-    #[doc(hidden)]
+    /// Syncs the pages that hold these bytes, as `msync` does. Only simulated files support this.
+    /// The default serves a wrapper of one: it calls `sync`, in which the simulated file finds the
+    /// range with [`take_requested_range`]. `Unsupported` if no file has taken the range.
     fn sync_pages(&self, mode: SyncMode, bytes: Range<u64>) -> io::Result<()> {
         range_sync::through_sync(self, mode, bytes)
     }
     /// The ranges outside of which the file has only holes. `None`, the default: not known.
-    #[doc(hidden)]
     fn data_ranges(&self) -> Option<Vec<Range<u64>>> {
         None
     }

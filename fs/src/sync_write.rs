@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 
 const SECTOR: u64 = 512;
 
-/// Writes all of `buf` with `write`, which makes what it writes durable, and returns its length.
+/// Writes all of `buf` with `write`, which makes what it writes durable.
 ///
 /// If a call stops inside a sector, the next one completes only that sector. A crash could otherwise
 /// keep the later sectors without the rest of that one, and such a gap looks like damage.

@@ -150,6 +150,13 @@ impl Config {
         }
     }
 
+    /// For tests: makes the tables of registered sessions and of last answers small enough to
+    /// overflow. All servers of a cluster need the same limits.
+    pub fn limit_sessions(&mut self, sessions_max: u64, answers_max: usize) {
+        self.sessions_max = sessions_max;
+        self.answers.clients_max = answers_max;
+    }
+
     pub(crate) fn validate(&self) -> Result<(), Error> {
         validate_cluster(&self.cluster, &self.members)?;
         let timeouts = Duration::from_millis(20)..=Duration::from_hours(1);

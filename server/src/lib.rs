@@ -53,24 +53,12 @@ pub use config::{ClientConfig, Config, Observer, Security};
 pub use error::Error;
 pub use found::found;
 pub use machine::{DiskMachine, InMemory, State};
+#[cfg(feature = "mutants")]
+pub use seeded_bug::break_rule;
 pub use server::Server;
 pub use status::{Leadership, MemberStatus, Metrics, Status};
 #[cfg(feature = "tls")]
 pub use tls::Tls;
-
-/// For the tests of Afterimage. The promise of compatibility does not cover it.
-#[doc(hidden)]
-pub mod __private {
-    #[cfg(feature = "mutants")]
-    pub use crate::seeded_bug::break_rule;
-
-    /// Makes the tables of registered sessions and of last answers small enough to overflow. All
-    /// servers of a cluster need the same limits.
-    pub fn limit_sessions(config: &mut crate::Config, sessions_max: u64, answers_max: usize) {
-        config.sessions_max = sessions_max;
-        config.answers.clients_max = answers_max;
-    }
-}
 
 /// The largest command or query, in bytes.
 pub const REQUEST_BYTES_MAX: usize = 1 << 20;

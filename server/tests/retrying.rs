@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use afterimage_server::{__private, Client, Error, NodeId};
+use afterimage_server::{Client, Error, NodeId};
 use tokio::io::{AsyncWriteExt, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -70,7 +70,7 @@ async fn a_command_whose_answers_are_lost_takes_effect_once() {
 async fn retry_after_a_crowd(sessions_max: u64) -> String {
     let mut cluster = Cluster::stopped(1);
     let mut config = cluster.config(ID);
-    __private::limit_sessions(&mut config, sessions_max, 3);
+    config.limit_sessions(sessions_max, 3);
     cluster.start(config).await;
     cluster.client().propose("a").await.unwrap();
     let (port, server) = (Port::new(), cluster.address(ID));
@@ -90,7 +90,7 @@ async fn retry_after_a_crowd(sessions_max: u64) -> String {
     let last = cluster.until(ID, |_| true).await.last_index;
     cluster.stop(ID).await;
     let mut config = cluster.config(ID);
-    __private::limit_sessions(&mut config, sessions_max, 3);
+    config.limit_sessions(sessions_max, 3);
     config.snapshot_every = 1;
     for _ in 0..2 {
         cluster.start(config.clone()).await;
@@ -135,7 +135,7 @@ async fn the_retry_of_a_forgotten_command_fails_and_has_no_effect() {
 async fn a_client_whose_session_has_expired_between_commands_begins_another() {
     let mut cluster = Cluster::stopped(1);
     let mut config = cluster.config(ID);
-    __private::limit_sessions(&mut config, 1, 1);
+    config.limit_sessions(1, 1);
     cluster.start(config.clone()).await;
     let mut clients = [cluster.client(), cluster.client()];
     for (n, command) in ["a", "b", "c", "d"].into_iter().enumerate() {
@@ -153,7 +153,7 @@ async fn a_client_whose_session_has_expired_between_commands_begins_another() {
 async fn a_command_without_a_session_keeps_its_limit() {
     let mut cluster = Cluster::stopped(1);
     let mut config = cluster.config(ID);
-    __private::limit_sessions(&mut config, 1, 2);
+    config.limit_sessions(1, 2);
     cluster.start(config).await;
     cluster.until(ID, |status| status.has_sessions).await;
     let mut stream = TcpStream::connect(cluster.address(ID)).await.unwrap();

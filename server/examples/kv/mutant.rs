@@ -35,6 +35,6 @@ impl Mutant {
             Mutant::BelieveSecondSync => Rule::FailedSyncsAreFinal,
         };
         eprintln!("kv: this process breaks the rule {rule:?} on purpose");
-        afterimage_server::__private::break_rule(rule)
+        afterimage_server::break_rule(rule)
     }
 }

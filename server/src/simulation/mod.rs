@@ -14,9 +14,9 @@ mod health;
 mod history;
 mod late;
 mod load;
-#[allow(missing_docs, reason = "only `__private` exports it")]
+#[allow(missing_docs, reason = "`parts` exports it, for our own tests")]
 mod machine_faults;
-#[allow(missing_docs, reason = "only `__private` exports it")]
+#[allow(missing_docs, reason = "`parts` exports it, for our own tests")]
 mod monitor;
 mod nemesis;
 mod operator;
@@ -25,13 +25,13 @@ mod probes;
 mod relay;
 mod repair;
 mod replicas;
-#[allow(missing_docs, reason = "only `__private` exports it")]
+#[allow(missing_docs, reason = "`parts` exports it, for our own tests")]
 mod resources;
-#[allow(missing_docs, reason = "only `__private` exports it")]
+#[allow(missing_docs, reason = "`parts` exports it, for our own tests")]
 mod run;
 mod service;
 mod workload;
-#[allow(missing_docs, reason = "only `__private` exports it")]
+#[allow(missing_docs, reason = "`parts` exports it, for our own tests")]
 mod world;
 
 use std::sync::Arc;
@@ -52,9 +52,9 @@ use crate::{DiskMachine, StateMachine};
 /// One run takes seconds without optimization, and shrinking wants hundreds.
 const SHRINK_TIME: Duration = Duration::from_secs(20);
 
-/// For the tests of Afterimage. The promise of compatibility does not cover it.
-#[doc(hidden)]
-pub mod __private {
+/// The parts of a simulated run, from which the server's own tests script particular faults. A test
+/// of a state machine needs only [`Simulation`].
+pub mod parts {
     pub use super::divergence::diverge;
     pub use super::health::Ailment;
     pub use super::machine_faults::{MachineFault, POISON};
@@ -66,6 +66,7 @@ pub mod __private {
     pub use crate::compare::model::explore_comparisons;
     pub use crate::net::names::simulated::set_name;
 
+    /// The state machine and the workload, as [`World::start`] and [`run`] take them.
     pub fn service<M: 'static>(simulation: &super::Simulation<M>) -> super::Service {
         simulation.service()
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use afterimage_madsim::{Crash, NodeDisk};
 use afterimage_server::engine::rule::Rule;
-use afterimage_server::simulation::__private::set_name;
+use afterimage_server::simulation::parts::set_name;
 use afterimage_server::{Client, ClientConfig, Freshness, NodeId};
 use madsim::net::NetSim;
 use madsim::runtime::Handle;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use afterimage_madsim::{DiskConfig, NodeDisk};
 use afterimage_server::engine::rule::Rule;
-use afterimage_server::simulation::__private::{Link, now};
+use afterimage_server::simulation::parts::{Link, now};
 use afterimage_server::{Client, ClientConfig, Error, Freshness, Server, SharedClient};
 use madsim::runtime::Handle;
 use madsim::task::spawn;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use afterimage_madsim::{Crash, DiskConfig, NodeDisk};
 use afterimage_server::NodeId;
 use afterimage_server::engine::rule::Rule;
-use afterimage_server::simulation::__private::{ELECTION_TIMEOUT, diverge};
+use afterimage_server::simulation::parts::{ELECTION_TIMEOUT, diverge};
 use madsim::runtime::Handle;
 use madsim::time::sleep;
 

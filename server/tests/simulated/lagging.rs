@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use afterimage_server::NodeId;
 use afterimage_server::engine::rule::Rule;
-use afterimage_server::simulation::__private::now;
+use afterimage_server::simulation::parts::now;
 use madsim::net::NetSim;
 use madsim::runtime::Handle;
 use madsim::time::sleep;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use afterimage_madsim::__private::hang_reads;
 use afterimage_madsim::{Crash, Error, NodeDisk, Test};
 use afterimage_server::engine::rule::Rule;
-use afterimage_server::simulation::__private::{
+use afterimage_server::simulation::parts::{
     Ailment, ELECTION_TIMEOUT, MachineFault, POISON, Resources, SLOW_CALL, Slow, World, address,
     diverge, explore_comparisons, now, service,
 };

@@ -44,7 +44,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use afterimage_madsim::{Error, NodeDisk, Report, Test};
-use afterimage_server::simulation::__private::{
+use afterimage_server::simulation::parts::{
     Coverage, ELECTION_TIMEOUT, Resources, Seen, Wanted, World, address, narrate, now, run, service,
 };
 use afterimage_server::{Client, ClientConfig, NodeId};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use afterimage_madsim::spend;
 use afterimage_server::engine::rule::Rule;
-use afterimage_server::simulation::__private::{Link, now, relay};
+use afterimage_server::simulation::parts::{Link, now, relay};
 use afterimage_server::{
     Error, Freshness, Index, NodeId, Server, SharedClient, SnapshotSource, StateMachine, Term,
 };

@@ -6,7 +6,7 @@ use std::time::Duration;
 use afterimage_madsim::{Crash, Error, NodeDisk, Test};
 use afterimage_server::NodeId;
 use afterimage_server::engine::rule::{Broken, Rule};
-use afterimage_server::simulation::__private::{
+use afterimage_server::simulation::parts::{
     CROWD, Coverage, ELECTION_TIMEOUT, Resources, SLOW_CALL,
 };
 use madsim::runtime::Handle;

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use afterimage_madsim::{Crash, NodeDisk};
+use afterimage_server::Error;
 use afterimage_server::engine::rule::Rule;
-use afterimage_server::{__private, Error};
 use madsim::net::NetSim;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::time::{sleep, timeout};
@@ -74,7 +74,7 @@ async fn run() -> Met {
     let (sessions_max, answers_max) = (pick(&[4, 8, 1000]), pick(&[2, 6]));
     let servers = SERVERS.map(|id| {
         let mut config = small::config(id, &SERVERS);
-        __private::limit_sessions(&mut config, sessions_max, answers_max);
+        config.limit_sessions(sessions_max, answers_max);
         ledger.start(id, move || config.clone())
     });
     // Until a leader has seen every member, it can't know that they all have sessions.
@@ -143,7 +143,7 @@ fn an_idle_client_renews_its_session_before_a_command() {
         let ledger = Ledger::default();
         let servers = SERVERS.map(|id| {
             let mut config = small::config(id, &SERVERS);
-            __private::limit_sessions(&mut config, 4, 4);
+            config.limit_sessions(4, 4);
             ledger.start(id, move || config.clone())
         });
         sleep(5 * ELECTION_TIMEOUT).await;
