@@ -7,14 +7,11 @@
 //! pause of followers whose commands are quick. Nothing here matters to safety.
 //!
 //! A majority may be far behind all the same, after a restart or once a quick member has died. The
-//! commands then go on at half the speed of that majority, until it has caught up. A follower whose
-//! backlog was full even lacks committed entries, and would take them only as fast as it applies.
-//! When a commit waits for such a follower, the leader tells it that it is *needed*.
+//! commands then go on at half the speed of that majority, until it has caught up.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use afterimage_engine::Result;
 use afterimage_engine::rule::Rule;
 
 use super::Core;
@@ -39,8 +36,6 @@ pub(super) struct Horizon {
     index: Option<Index>,
     /// How many commands may be proposed regardless of `index`.
     credit: f64,
-    /// Until which tick each follower is told that it is needed.
-    needed: BTreeMap<NodeId, u64>,
 }
 
 /// What one member allows.
@@ -155,27 +150,6 @@ impl Core {
             allowed.advance = allowed.advance.min(successor.advance);
         }
         self.horizon.allow(allowed);
-    }
-
-    /// Call it at each tick.
-    pub(super) fn review_need(&mut self) -> Result<()> {
-        let (node, needed) = (&self.node, &mut self.horizon.needed);
-        if node.is_leader() && self.commit_time.so_far() >= self.shared.config.election_timeout {
-            let lacks_commits = |id: &&NodeId| {
-                (node.progress(**id)).is_some_and(|it| it.match_index < node.commit_index())
-            };
-            // It lasts beyond the commit, or the last entries would fill the backlog again.
-            let until = self.ticks + u64::from(ELECTION_TICKS);
-            let behind = node.membership().voters.iter().filter(lacks_commits);
-            needed.extend(behind.map(|id| (*id, until)));
-        }
-        needed.retain(|_, until| self.ticks < *until);
-        let headways = &self.shared.headways;
-        headways.set_needed(needed.keys().copied().collect());
-        if headways.take_is_needed() && Rule::NeededFollowersTakeTheLog.is_kept() {
-            self.node.forgive_backlog()?;
-        }
-        Ok(())
     }
 
     fn awaits_successor(&self, id: NodeId) -> bool {

@@ -10,6 +10,7 @@ mod horizon;
 mod loans;
 mod local;
 mod meter;
+mod needed;
 mod pace;
 mod queries;
 mod queue;
@@ -35,6 +36,7 @@ use self::commands::Commands;
 use self::commit_time::CommitTime;
 use self::confirmations::Confirmations;
 use self::horizon::Horizon;
+use self::needed::Needed;
 use self::pace::Pace;
 use self::turns::Turns;
 use self::upgrade::Upgrade;
@@ -76,6 +78,7 @@ pub struct Core {
     ticks: u64,
     pace: Pace,
     horizon: Horizon,
+    needed: Needed,
     commit_time: CommitTime,
     /// Why a snapshot on demand has failed, until its caller asks again.
     save_failure: Option<String>,
@@ -107,6 +110,7 @@ impl Core {
             ticks: 0,
             pace: Pace::default(),
             horizon: Horizon::default(),
+            needed: Needed::default(),
             commit_time: CommitTime::default(),
             save_failure: None,
             was_stalled: false,
