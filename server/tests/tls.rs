@@ -438,6 +438,10 @@ async fn pem_files_are_read_as_editors_save_them() {
         cluster.start(config).await;
         cluster.stop(ID).await;
     }
+    let pem = authority.read("authority", "pem");
+    let unmarked = Vec::from_iter(pem.iter().flat_map(|byte| [*byte, 0]));
+    let error = Tls::from_pem(&unmarked, &pem, &pem).unwrap_err();
+    assert!(error.to_string().contains("byte order mark"), "{error}");
     for format in ["", "-traditional"] {
         authority.shell(&format!(
             "openssl pkey -in node-2.key {format} -aes128 -passout pass:word -out node-1.key"

@@ -1,11 +1,14 @@
 //! The status of all members, as a table or as JSON.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write;
+use std::iter::once;
 use std::time::{Duration, SystemTime};
 
 use afterimage_engine::repair::RepairStatus;
 use futures_util::future::join_all;
 use serde::Serialize;
+use tabwriter::TabWriter;
 
 use crate::backup::date;
 use crate::call::Call;
@@ -182,7 +185,7 @@ impl Overview {
                 cell(row.applied_index),
                 cell(row.lag),
                 cell(row.last_contact_ms.map(|ms| format!("{ms}ms"))),
-                row.problems.join("; ").replace(char::is_control, " "),
+                row.problems.join("; "),
             ]
         })
     }
@@ -207,16 +210,14 @@ impl Overview {
         titles: [&str; N],
         cells: impl Fn(&Row) -> [String; N],
     ) -> String {
-        let mut rows = vec![titles.map(str::to_owned)];
-        rows.extend(self.members.iter().map(cells));
-        let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
-        let line = |row: &[String; N]| {
-            let padded: String = (0..N - 1)
-                .map(|at| format!("{:1$}  ", row[at], width(at)))
-                .collect();
-            (padded + &row[N - 1]).trim_end().to_owned()
-        };
-        Vec::from_iter(rows.iter().map(line)).join("\n")
+        let mut table = TabWriter::new(Vec::new()).minwidth(0).padding(2);
+        for row in once(titles.map(str::to_owned)).chain(self.members.iter().map(cells)) {
+            let row = row.map(|cell| cell.replace(char::is_control, " "));
+            writeln!(table, "{}", row.join("\t")).expect("a vector takes any bytes");
+        }
+        let bytes = table.into_inner().expect("a vector takes any bytes");
+        let text = String::from_utf8_lossy(&bytes);
+        Vec::from_iter(text.lines().map(str::trim_end)).join("\n")
     }
 }
 

@@ -133,18 +133,24 @@ fn expiry(certificate: &CertificateDer<'_>) -> Option<SystemTime> {
 
 /// The parser skips a section without a word if anything precedes its first line, such as a byte
 /// order mark or an indentation. Files that were joined have those in the middle too.
-fn normalized(pem: &[u8]) -> String {
-    // The zeros are those of UTF-16, whose mark is no UTF-8.
-    let text = String::from_utf8_lossy(pem).replace(['\u{feff}', '\u{fffd}', '\0'], "");
-    let text = text.replace("----------BEGIN", "-----\n-----BEGIN");
-    text.split(['\r', '\n'])
-        .flat_map(|line| [line.trim(), "\n"])
-        .collect()
+fn normalized(pem: &[u8], what: &'static str) -> Result<String, Error> {
+    // A section is ASCII, so other bytes are either in a comment or refused by the parser.
+    let (text, ..) = encoding_rs::UTF_8.decode(pem);
+    if text.contains('\0') {
+        return Err(invalid(what)(
+            "it is no text in PEM format: save it as UTF-8, or as UTF-16 with a byte order mark",
+        ));
+    }
+    let text = text
+        .replace('\u{feff}', "")
+        .replace("----------BEGIN", "-----\n-----BEGIN");
+    let lines = text.split(['\r', '\n']);
+    Ok(lines.flat_map(|line| [line.trim(), "\n"]).collect())
 }
 
 fn certificates(pem: &[u8], what: &'static str) -> Result<Vec<CertificateDer<'static>>, Error> {
     let all: Result<Vec<_>, _> =
-        CertificateDer::pem_slice_iter(normalized(pem).as_bytes()).collect();
+        CertificateDer::pem_slice_iter(normalized(pem, what)?.as_bytes()).collect();
     match all.map_err(invalid(what))? {
         all if all.is_empty() => Err(invalid(what)("no certificate in PEM format")),
         all => Ok(all),
@@ -152,7 +158,7 @@ fn certificates(pem: &[u8], what: &'static str) -> Result<Vec<CertificateDer<'st
 }
 
 fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, Error> {
-    let text = normalized(pem);
+    let text = normalized(pem, "the key")?;
     PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|error| {
         if text.contains("BEGIN ENCRYPTED") || text.contains("4,ENCRYPTED") {
             invalid("the key")("it is encrypted; `openssl pkey -in FILE` decrypts it")
