@@ -181,7 +181,7 @@ impl Raft {
 
     /// Everything up to `index` was committed before a restart, and is in the log. Must be called
     /// before anything else.
-    pub fn recover_commit(&mut self, index: Index, log: &dyn LogView) {
+    pub(crate) fn recover_commit(&mut self, index: Index, log: &dyn LogView) {
         assert!(index <= log.last_index(), "commit past the log's end");
         self.commit_index = self.commit_index.max(index);
     }

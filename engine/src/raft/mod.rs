@@ -19,7 +19,7 @@ mod handover;
 pub(crate) mod history;
 mod leader;
 mod members;
-pub mod progress;
+mod progress;
 mod quorum;
 mod reads;
 mod serving;
