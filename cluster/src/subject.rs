@@ -5,20 +5,19 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use afterimage_disk::disk::Profile;
-use afterimage_sim::__private::external::{
-    Account, ExternalSubject, Strategies, TraceSink, interned,
-};
-use afterimage_sim::__private::{Budgets, ClusterSource, Outcome, Plan, Runner};
-use afterimage_sim::run::RunOptions;
+use afterimage_sim::execute::{Budgets, ExternalSubject, Runner, Strategies};
+use afterimage_sim::plan::{ClusterSource, Plan, interned};
+use afterimage_sim::report::RunReport;
+use afterimage_sim::run::{RunOptions, TraceSink};
 use afterimage_sim::verdict::Verdict;
-use afterimage_sim::walkthrough::Story;
+use afterimage_sim::walkthrough::{Account, Story};
 use serde_json::Value;
 
-use crate::explain::Reruns;
+use crate::explain::{self, Reruns};
 use crate::file::ClusterFile;
 use crate::model::{Focus, Halt, ImageOptions, RunSettings};
 use crate::run::Machines;
-use crate::{explain, generate, shrink};
+use crate::{generate, shrink};
 
 /// A run of real programs takes seconds.
 const BUDGETS: Budgets = Budgets {
@@ -160,7 +159,7 @@ impl ExternalSubject for Programs {
         plan: &Plan,
         options: &RunOptions,
         sink: Option<&TraceSink>,
-    ) -> Outcome {
+    ) -> RunReport {
         let machines = &self.cluster.machines;
         machines.run(runner, &self.settings, plan, options, sink)
     }
@@ -177,7 +176,7 @@ impl ExternalSubject for Programs {
         with_settings(runner, |settings| settings.is_failure_confirmed = true)
     }
 
-    fn explain(&self, runner: &Runner, failed: &Outcome) -> Option<Account> {
+    fn explain(&self, runner: &Runner, failed: &RunReport) -> Option<Account> {
         let syncing = &|site| with_settings(runner, |settings| settings.synced_site = Some(site));
         let reruns = Reruns { runner, syncing };
         explain::account(failed, (!self.settings.skips_cause).then_some(&reruns))
@@ -185,7 +184,7 @@ impl ExternalSubject for Programs {
 
     fn complete_document(
         &self,
-        outcome: &Outcome,
+        outcome: &RunReport,
         story: Option<&Story>,
         run: &mut Value,
         events: &mut Vec<Value>,

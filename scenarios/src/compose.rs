@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use afterimage_cluster::__private::{ComposeOptions, convert_compose};
 use afterimage_disk::__private::safe_line;
-use afterimage_sim::__private::atomic::parent_of;
+use afterimage_sim::user_files::atomic::parent_of;
 
 use crate::cli::{self, ComposeArgs};
 use crate::cluster::user_variables;

@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use afterimage_disk::recording;
-use afterimage_sim::__private::plans;
+use afterimage_sim::user_files::plans;
 
 use crate::cli::{
     ClusterArgs, Command, CrashCheckArgs, JsonOption, KeepArgs, LogCommand, LogRepairArgs,

@@ -31,7 +31,7 @@ pub enum Error {
     #[error("the file is a plan for {of}, not for {asked}: remove --scenario")]
     OtherScenario { of: String, asked: String },
     #[error(transparent)]
-    Refused(afterimage_sim::__private::Refusal),
+    Refused(afterimage_sim::report::Refusal),
     #[error("{0}")]
     RunMemory(String),
     #[error("{0}: nothing to shrink")]
@@ -49,7 +49,7 @@ pub enum Error {
     #[error(transparent)]
     Record(#[from] afterimage_recorder::RecordError),
     #[error(transparent)]
-    UserFile(#[from] afterimage_sim::__private::FileError),
+    UserFile(#[from] afterimage_sim::user_files::FileError),
     #[error(transparent)]
     Thread(#[from] afterimage_disk::__private::ThreadRefused),
     #[error("{0}")]

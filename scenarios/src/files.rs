@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use afterimage_sim::__private::atomic::{self, links_from, parent_of};
-pub use afterimage_sim::__private::encoding::{decode, decode_leniently};
+use afterimage_sim::user_files::atomic::{self, links_from, parent_of};
+pub use afterimage_sim::user_files::encoding::{decode, decode_leniently};
 
 use crate::error::Error;
 use crate::out::{delivered, privacy};

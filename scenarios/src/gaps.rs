@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use afterimage_cluster::__private::{Gap, GapClass, GapKind, GapState, ProgramOutcome};
 use afterimage_disk::__private::safe_line;
 use afterimage_disk::numbers::plural;
-use afterimage_sim::__private::Outcome;
+use afterimage_sim::report::RunReport;
 use afterimage_sim::verdict::Verdict;
 use serde::{Deserialize, Serialize};
 
@@ -40,7 +40,7 @@ pub struct CountedGap {
 
 impl Gaps {
     /// Only a run that has met its faults can close a gap, and a failure has seen enough.
-    pub fn of_run(run: &Outcome) -> Self {
+    pub fn of_run(run: &RunReport) -> Self {
         let has_failed = matches!(run.verdict, Verdict::Fail(_));
         let counted = run.programs().gaps.iter().filter_map(|(gap, state)| {
             let runs = match state {
@@ -61,7 +61,7 @@ impl Gaps {
     }
 
     /// The gaps of a run that stands alone. If one is blind, the run becomes vacuous.
-    pub fn rule_on_replay(run: &mut Outcome, is_hand_written: bool) -> Self {
+    pub fn rule_on_replay(run: &mut RunReport, is_hand_written: bool) -> Self {
         let mut gaps = Gaps::of_run(run);
         if is_hand_written
             && run.programs().gaps.is_open(GapKind::NoFaults)

@@ -39,10 +39,10 @@ use std::process::ExitCode;
 
 use afterimage_disk::__private::ThreadRefused;
 use afterimage_recorder::cause as causes;
-use afterimage_sim::__private::{RunMemory, set_program_name};
+use afterimage_sim::execute::set_program_name;
 use afterimage_sim::member::Member;
-use afterimage_sim::run::set_protocol;
-
+use afterimage_sim::protocol::set_protocol;
+use afterimage_sim::run::RunMemory;
 use cli::Command;
 use error::Error;
 use interrupt::OnSignal;

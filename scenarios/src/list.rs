@@ -5,11 +5,10 @@ use std::io::Write;
 
 use afterimage_disk::disk::Profile;
 use afterimage_disk::lines::wrapped;
-use afterimage_sim::__private::{FAULT_NAMES, RuleId};
+use afterimage_sim::campaign::scenario::SCENARIOS;
 use afterimage_sim::mutants::catalogue;
-use afterimage_sim::plan::NamedPlan;
-use afterimage_sim::run::SCENARIOS;
-use afterimage_sim::verdict::Invariant;
+use afterimage_sim::plan::{FAULT_NAMES, NamedPlan};
+use afterimage_sim::verdict::{Invariant, RuleId};
 use anstyle::Style;
 use clap::ValueEnum;
 use serde_json::{Value, json};

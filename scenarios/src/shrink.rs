@@ -6,12 +6,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use afterimage_disk::numbers::{plural, seconds};
-use afterimage_sim::__private::{Outcome, Plan, RuleId, Runner, Shrunk, StoredPlan};
+use afterimage_sim::execute::Runner;
 use afterimage_sim::mutants;
 use afterimage_sim::plan::seed_file::Expectation;
+use afterimage_sim::plan::{Plan, SeedFile};
+use afterimage_sim::report::RunReport;
 use afterimage_sim::run::RunOptions;
-use afterimage_sim::shrink::StopReason;
-use afterimage_sim::verdict::Verdict;
+use afterimage_sim::shrink::{Shrunk, StopReason};
+use afterimage_sim::verdict::{RuleId, Verdict};
 use serde::Serialize;
 
 use crate::cli::{self, Seed, ShrinkArgs};
@@ -107,7 +109,7 @@ struct JsonReport<'a> {
 
 /// Runs the plan with the mutant `asked` to find the failure to shrink. If none was asked for and
 /// the plan does not fail, tries each mutant with which the seed file expects a failure.
-fn choose_goal(loaded: &LoadedPlan, asked: Mutant) -> Result<(Goal, Outcome), Error> {
+fn choose_goal(loaded: &LoadedPlan, asked: Mutant) -> Result<(Goal, RunReport), Error> {
     let mut expected = Vec::new();
     for expectation in &loaded.expect {
         expected.push((expected_mutant(expectation)?, expectation.verdict));
@@ -183,7 +185,7 @@ fn path_in(dir: &Path, loaded: &LoadedPlan, mutant: Mutant) -> PathBuf {
 }
 
 /// The original file with the smaller plan, or a new file if there was only a seed.
-fn seed_file(loaded: &LoadedPlan, goal: &Goal, smallest: &Outcome) -> StoredPlan {
+fn seed_file(loaded: &LoadedPlan, goal: &Goal, smallest: &RunReport) -> SeedFile {
     let mut file = seed::file::of_failure(smallest, goal.mutant);
     if !loaded.about.is_empty() {
         file.about.clone_from(&loaded.about);

@@ -1,6 +1,6 @@
 //! Bad luck does not make a campaign inconclusive, but testing too little does.
 
-use afterimage_sim::__private::{FALSE_ALARM_MAX, ShareLimit};
+use afterimage_sim::campaign::{FALSE_ALARM_MAX, ShareLimit};
 use serde_json::{Value, json};
 
 use crate::shell::Shell;

@@ -13,14 +13,14 @@ use crate::shell::{Shell, check_error, has_fields, same_fields};
 
 /// A passing plan, as a seed file that expects `verdict`.
 fn seed_file(shell: &Shell, name: &str, verdict: &str) {
-    let file = afterimage_sim::plan::seed_file::SeedFile {
-        about: "written by a test".to_owned(),
-        expect: vec![afterimage_sim::plan::seed_file::Expectation {
+    let file = afterimage_sim::plan::SeedFile::new(
+        "written by a test".to_owned(),
+        vec![afterimage_sim::plan::seed_file::Expectation {
             mutant: None,
             verdict: verdict.parse().expect("a verdict"),
         }],
-        plan: afterimage_sim::plan::generate::generate("raft-3", 1).expect("a scenario"),
-    };
+        afterimage_sim::generate::plan_of_seed("raft-3", 1, false).expect("a scenario"),
+    );
     fs::create_dir_all(shell.path("seeds")).expect("a directory");
     shell.put(&format!("seeds/{name}"), &file.to_string());
 }

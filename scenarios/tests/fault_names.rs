@@ -2,15 +2,14 @@
 
 use afterimage_cluster::__private::FaultClass;
 use afterimage_recorder::Faults;
-use afterimage_sim::__private::FAULT_NAMES;
-use afterimage_sim::plan::FullPlan;
+use afterimage_sim::plan::{FAULT_NAMES, Plan};
 use serde_json::json;
 
 use crate::shell::Shell;
 
 /// The text that a plan with this step is written as, or the error.
 fn written(scenario: &str, step: &str) -> Result<String, String> {
-    let plan = format!("plan 4\nscenario {scenario}\ns1 {step}").parse::<FullPlan>();
+    let plan = format!("plan 4\nscenario {scenario}\ns1 {step}").parse::<Plan>();
     plan.map(|plan| plan.to_string())
         .map_err(|error| error.to_string())
 }

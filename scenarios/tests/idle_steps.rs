@@ -2,8 +2,7 @@
 
 use std::fs;
 
-use afterimage_sim::__private::StoredPlan;
-use afterimage_sim::plan::Plan;
+use afterimage_sim::plan::{Plan, SeedFile};
 use serde_json::json;
 
 use crate::shell::Shell;
@@ -267,7 +266,7 @@ fn a_kept_failure_requires_what_its_steps_have_reached() {
         "plan 4\nscenario raft-3\ncluster duration_ms=1000 converge_ms=100\ns1 @999 kill leader",
     );
     shell.text("keep a.plan --budget 1", 0);
-    let kept: StoredPlan = shell.read("seeds/converges-raft-3.toml").parse().unwrap();
+    let kept: SeedFile = shell.read("seeds/converges-raft-3.toml").parse().unwrap();
     assert!(kept.reaches.contains(&"kill".to_owned()), "{kept}");
 }
 
@@ -276,7 +275,7 @@ fn each_of_our_seed_files_can_fail() {
     for file in fs::read_dir(crate::shell::root().join("seeds")).unwrap() {
         let path = file.unwrap().path();
         if path.extension().is_some_and(|it| it == "toml") {
-            let file: StoredPlan = fs::read_to_string(&path).unwrap().parse().unwrap();
+            let file: SeedFile = fs::read_to_string(&path).unwrap().parse().unwrap();
             let has_bug = file.expect.iter().any(|it| it.mutant.is_some());
             assert!(has_bug || !file.reaches.is_empty(), "{path:?}");
         }

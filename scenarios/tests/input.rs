@@ -5,8 +5,7 @@ use std::fs;
 
 use afterimage_disk::litmus::Suite;
 use afterimage_sim::linear::{History, Model};
-use afterimage_sim::plan::Plan;
-use afterimage_sim::plan::seed_file::SeedFile;
+use afterimage_sim::plan::{Plan, SeedFile};
 
 use crate::shell::{Shell, check_error, root};
 
@@ -168,7 +167,7 @@ fn regress_runs_or_names_each_file() {
 fn every_parser_takes_a_byte_order_mark() {
     let marked = |text| format!("\u{feff}{text}");
     assert_eq!(marked(PLAN).parse::<Plan>(), PLAN.parse());
-    SeedFile::parse(&marked(PLAN)).unwrap();
+    marked(PLAN).parse::<SeedFile>().unwrap();
     History::parse(&marked(HISTORY), Model::Register).unwrap();
     marked(NO_TESTS).parse::<Suite>().unwrap();
 }

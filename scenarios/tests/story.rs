@@ -5,13 +5,12 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use afterimage_sim::execute::Runner;
+use afterimage_sim::generate::plan_of_seed;
 use afterimage_sim::mutants::{self, MutantInfo};
-use afterimage_sim::plan::generate::generate_full;
-use afterimage_sim::plan::seed_file::FullSeedFile;
-use afterimage_sim::plan::{FullPlan, Plan, STORE, generate};
+use afterimage_sim::plan::{Plan, STORE, SeedFile};
 use afterimage_sim::report::RunReport;
 use afterimage_sim::run::{Detail, RunOptions};
-use afterimage_sim::runner::Runner;
 use afterimage_sim::trace::{Blamed, Complaint, TraceEvent};
 use afterimage_sim::walkthrough::{Note, Story, Tone};
 
@@ -19,7 +18,7 @@ const SERVING: [&str; 2] = ["serving", "failed-save"];
 const REPAIRS: [&str; 2] = ["repair", "missed-repair"];
 
 /// The plans in `seeds/` that fail with a seeded bug: name, plan and bug.
-fn kept_failures() -> Vec<(String, FullPlan, &'static MutantInfo)> {
+fn kept_failures() -> Vec<(String, Plan, &'static MutantInfo)> {
     let mut all = Vec::new();
     let seeds = Path::new(env!("CARGO_MANIFEST_DIR")).join("../seeds");
     let files = fs::read_dir(seeds).expect("the directory of the seeds");
@@ -30,7 +29,7 @@ fn kept_failures() -> Vec<(String, FullPlan, &'static MutantInfo)> {
             continue;
         }
         let text = fs::read_to_string(&path).expect("a text");
-        let file: FullSeedFile = text.parse().expect("a seed file");
+        let file: SeedFile = text.parse().expect("a seed file");
         let Some(mutant) = file.expect.iter().find_map(|one| one.mutant.as_deref()) else {
             continue;
         };
@@ -42,11 +41,11 @@ fn kept_failures() -> Vec<(String, FullPlan, &'static MutantInfo)> {
 }
 
 /// Adds, for a bug without a file, the plan of the first seed that finds it: `seeds`, 0 if unknown.
-fn planted_failures() -> Vec<(String, FullPlan, &'static MutantInfo)> {
+fn planted_failures() -> Vec<(String, Plan, &'static MutantInfo)> {
     let mut all = kept_failures();
     let kept: BTreeSet<&str> = all.iter().map(|(.., mutant)| mutant.name).collect();
     for bug in mutants::catalogue().filter(|bug| bug.seeds > 0 && !kept.contains(bug.name)) {
-        let plan = generate_full(bug.scenario, bug.seeds, false).expect("a known scenario");
+        let plan = plan_of_seed(bug.scenario, bug.seeds, false).expect("a known scenario");
         all.push((format!("{} at seed {}", bug.name, bug.seeds), plan, bug));
     }
     all
@@ -232,7 +231,7 @@ fn a_verdict_on_a_copy_names_the_unsynced_operation_that_it_rests_on() {
         let plan = format!(
             "plan 4\nscenario store\nhost audits\ns1 append 1/1:8\ns2 {step}\ns3 cut keep=none"
         );
-        let mut report = run_traced(&plan.parse::<FullPlan>().unwrap(), bug);
+        let mut report = run_traced(&plan.parse::<Plan>().unwrap(), bug);
         let story = story_in(&report);
         let marked = story.notes.iter().find(|note| note.tone == Tone::Mistake);
         assert_eq!(marked.map(|note| &*note.text), Some(mistake), "{story:#?}");
@@ -335,7 +334,7 @@ fn a_story_of_a_repair_shows_the_fault_and_blames_nothing_else() {
 fn a_story_is_about_the_entry_that_the_checker_names() {
     let mut stories = 0;
     for seed in 100..=170 {
-        let plan = generate(STORE, seed).expect("a known scenario");
+        let plan = plan_of_seed(STORE, seed, false).expect("a known scenario");
         let report = run_traced(&plan, "accept-torn-record");
         let detail = report.violation.as_ref().map(|found| &found.detail);
         let Some(detail) = detail.filter(|detail| detail.contains(" came back: ")) else {
@@ -440,20 +439,17 @@ fn text_of(report: RunReport) -> String {
 }
 
 fn story_of(bug: &str, scenario: &str, seed: u64) -> Story {
-    let plan = generate(scenario, seed).expect("a known scenario");
+    let plan = plan_of_seed(scenario, seed, false).expect("a known scenario");
     story_in(&run_traced(&plan, bug))
 }
 
-fn run_traced(plan: &(impl Into<FullPlan> + Clone), bug: &str) -> RunReport {
-    let plan: FullPlan = plan.clone().into();
+fn run_traced(plan: &Plan, bug: &str) -> RunReport {
     let options = RunOptions {
         mutant: Some(mutants::find(bug).expect("a known bug")),
         trace: Some(Detail::Story),
         ..RunOptions::default()
     };
-    Runner::new(None)
-        .for_plan(&plan)
-        .run_with(&plan.base, options)
+    Runner::new(None).run_with(plan, options)
 }
 
 fn story_in(report: &RunReport) -> Story {

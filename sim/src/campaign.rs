@@ -5,7 +5,7 @@ pub(crate) mod chance;
 mod outcome;
 mod progress;
 mod report_file;
-pub(crate) mod scenario;
+pub mod scenario;
 pub(crate) mod seeds;
 
 use std::ops::ControlFlow;
@@ -16,11 +16,11 @@ use std::time::Duration;
 use afterimage_disk::__private::safe_line;
 use xxhash_rust::xxh3::xxh3_64;
 
-use self::chance::ShareLimit;
+pub use self::chance::{FALSE_ALARM_MAX, ShareLimit};
 pub use self::outcome::{Campaigned, Failure};
 use self::outcome::{REPLAY, replay_command};
 use self::progress::Progress;
-use crate::campaign::seeds::Source;
+pub use self::seeds::Source;
 use crate::check::available::CHECKED;
 use crate::disk::Profile;
 use crate::execute::{Runner, SeedRun};
@@ -29,9 +29,9 @@ use crate::generate::{Fault, Vocabulary, add_lasting_faults, generate_with};
 use crate::model::Plan;
 use crate::model::idle_steps::{idle_steps, is_hand_written, require_effects};
 use crate::model::member::{Member, interned};
-use crate::model::outcome::Refusal;
 use crate::model::plan::NodeSetup;
 use crate::model::protocol::{Protocol, REAL_IO_ALLOWED};
+use crate::model::report::Refusal;
 use crate::model::verdict::Verdict;
 use crate::search::Search;
 
@@ -291,10 +291,13 @@ impl Campaign {
             vacuous.clear();
         }
         campaigned.failure = match (failed, vacuous.first()) {
-            (Some(run), _) => Some(Failure {
-                seed: run.seed,
-                ..self.investigate(&runner, run, progress)
-            }),
+            (Some(run), _) => {
+                let (seed, steps) = (run.seed, run.report.resolved.steps.len());
+                Some(
+                    self.investigate(&runner, run, progress)
+                        .of_seed(seed, steps),
+                )
+            }
             (None, Some(&first)) => {
                 let (count, all) = (vacuous.len(), campaigned.seeds);
                 let what = format!(
@@ -347,7 +350,7 @@ impl Campaign {
     #[track_caller]
     fn replay_protocol(&self, protocol: &'static Protocol, plan: &str) -> Campaigned {
         let parsed = match plan.trim().parse::<Plan>() {
-            Ok(parsed) if parsed.node == parsed.node.defaults() => Plan {
+            Ok(parsed) if !parsed.configures_engine() => Plan {
                 node: NodeSetup::default(),
                 ..parsed
             },
@@ -470,10 +473,7 @@ impl Campaign {
         });
         let explained = runner.explain_again(&shrunk.report, replay_command(Some(run.seed)));
         let report_file = report_file::write(self, &explained);
-        Failure {
-            steps,
-            ..Failure::explained(explained, report_file)
-        }
+        Failure::explained(explained, report_file)
     }
 
     /// The result of a single run. Prints its whole trace and its idle steps to standard output.

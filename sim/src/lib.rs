@@ -3,43 +3,41 @@
 // The stages of a run. Each imports only those above it: see `tests/structure.rs`.
 mod model;
 
-mod generate;
+pub mod generate;
 
-#[doc(hidden)]
 pub mod check;
 
-mod execute;
+pub mod execute;
 
-mod explain;
+pub mod explain;
 
-#[doc(hidden)]
 pub mod shrink;
 
-mod search;
+pub mod search;
 
-mod campaign;
-
-mod compat;
+pub mod campaign;
 
 #[doc(hidden)]
 pub mod __private;
+#[doc(hidden)]
+pub mod runner {
+    pub use crate::explain::page;
+}
 
 #[cfg(unix)]
 pub use afterimage_disk::std_fs;
 pub use afterimage_disk::{disk, fs, rng};
 use afterimage_disk::{numbers, panics, recording};
-
-#[doc(hidden)]
 pub use afterimage_history as linear;
-pub use campaign::{Campaign, Campaigned, Failure};
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use compat::deprecated::litmus;
-#[doc(hidden)]
-pub use compat::modules::{run, runner, walkthrough, world};
-#[doc(hidden)]
-pub use execute::{driver, explore, single};
-pub use generate::Fault;
-#[doc(hidden)]
-pub use model::report;
-pub use model::{fault_model, kv, member, mutants, plan, trace, verdict};
+
+pub use self::campaign::{Campaign, Campaigned, Failure};
+pub use self::generate::Fault;
+pub use self::model::member::{Input, Member, Out, Start};
+pub mod run {
+    pub use crate::campaign::scenario::is_known;
+    pub use crate::model::run::*;
+}
+pub use self::model::{
+    fault_model, kv, member, mutants, plan, protocol, report, trace, user_files, verdict,
+    walkthrough,
+};

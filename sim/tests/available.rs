@@ -1,17 +1,18 @@
 //! Whole runs of written plans: the rules of the checker against those of the engine.
 
-use afterimage_sim::__private::{Outcome, Runner};
+use afterimage_sim::execute::Runner;
 use afterimage_sim::mutants;
+use afterimage_sim::report::RunReport;
 use afterimage_sim::run::{Detail, RunOptions};
 use afterimage_sim::verdict::Verdict;
 
-fn run(steps: &str, bug: Option<&str>) -> Outcome {
+fn run(steps: &str, bug: Option<&str>) -> RunReport {
     let plan = format!("plan 1\nscenario raft-3\n{steps}").parse().unwrap();
     let mutant = bug.map(|name| mutants::find(name).unwrap());
     Runner::new(None).run_with(&plan, RunOptions::with_mutant(mutant).traced(Detail::Story))
 }
 
-fn passes(steps: &str) -> Outcome {
+fn passes(steps: &str) -> RunReport {
     let report = run(steps, None);
     assert_eq!(
         report.verdict,
@@ -32,12 +33,7 @@ fn fails_only_with(bug: &str, steps: &str) -> String {
         Verdict::Fail(afterimage_sim::verdict::Invariant::Converges),
         "{steps}"
     );
-    let story = report
-        .walkthrough
-        .as_ref()
-        .unwrap()
-        .story(&report.clone().into())
-        .unwrap();
+    let story = report.walkthrough.as_ref().unwrap().story(&report).unwrap();
     format!("{} {}", story.finding, story.reason)
 }
 
@@ -213,7 +209,8 @@ fn a_member_that_can_store_no_vote_promises_none() {
         let plan = "plan 1\nscenario raft-3\ncluster duration_ms=4000\ns1 @500 transfer n1\n\
                     s2 @1000 slow n3 factor=1000000 for=3000\ns3 @2000 kill n1 down=2000";
         let options = RunOptions::default().traced(Detail::Story);
-        let trace = afterimage_sim::run::run(&plan.parse().unwrap(), &options)
+        let trace = Runner::new(None)
+            .run_here(&plan.parse().unwrap(), &options)
             .trace
             .unwrap();
         let (_, after_kill) = trace.split_once("n1: killed").unwrap();
@@ -235,10 +232,10 @@ fn a_member_that_can_store_no_vote_promises_none() {
 #[test]
 fn no_leader_is_elected_unless_the_learner_with_the_newest_log_stands_in() {
     use afterimage_engine::rule::Rule;
-    use afterimage_sim::__private::StoredPlan;
+    use afterimage_sim::plan::SeedFile;
 
     let file = include_str!("../../seeds/learner-has-the-newest-log.toml");
-    let plan = file.parse::<StoredPlan>().unwrap().plan;
+    let plan = file.parse::<SeedFile>().unwrap().plan;
     let run = || Runner::new(None).run_here(&plan, &RunOptions::default());
     assert_eq!(run().verdict, Verdict::Pass);
     let _bug = Rule::LearnersStandIn.broken();

@@ -1,7 +1,8 @@
 //! Tests the rows of "Where a check stands down" in `docs/internals/fault-model.md` that need a whole world.
 
-use afterimage_sim::__private::{Plan, Runner, StoredPlan};
+use afterimage_sim::execute::Runner;
 use afterimage_sim::mutants::find;
+use afterimage_sim::plan::{Plan, SeedFile};
 use afterimage_sim::run::{Detail, RunOptions};
 
 fn verdict(plan: &Plan, bug: Option<&str>) -> String {
@@ -26,7 +27,7 @@ fn a_healthy_majority_must_serve_beside_a_damaged_member() {
 
 #[test]
 fn only_repeated_requests_extend_the_time_to_converge() {
-    let file: StoredPlan = include_str!("../../seeds/retries-outrun-the-log.toml")
+    let file: SeedFile = include_str!("../../seeds/retries-outrun-the-log.toml")
         .parse()
         .unwrap();
     let mut plan = file.plan;
@@ -64,7 +65,7 @@ fn an_empty_member_may_refuse_the_second_leader_of_a_term() {
 
 /// The faults of a run that passes with these of the seed file's steps left out.
 fn faults_without(seed_file: &str, steps: &[u32]) -> Vec<&'static str> {
-    let mut plan = seed_file.parse::<StoredPlan>().unwrap().plan;
+    let mut plan = seed_file.parse::<SeedFile>().unwrap().plan;
     plan.steps.retain(|step| !steps.contains(&step.id));
     let run = Runner::new(None).run_with(&plan, RunOptions::default());
     assert_eq!(run.headline(), "pass", "without {steps:?}");
@@ -154,7 +155,7 @@ fn a_doubt_that_was_never_saved_is_counted_and_its_witnesses_repeat_it() {
     // Without the second crash, the member keeps its doubt.
     assert!(!faults_without(file, &[18]).contains(&"doubt-not-saved"));
 
-    let plan = file.parse::<StoredPlan>().unwrap().plan;
+    let plan = file.parse::<SeedFile>().unwrap().plan;
     let options = RunOptions::default().traced(Detail::Story);
     let trace = Runner::new(None).run_with(&plan, options).trace.unwrap();
     let of_n2 = trace.lines().filter(|line| line.contains(" n2 "));

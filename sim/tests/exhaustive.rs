@@ -1,6 +1,6 @@
 //! Cuts the power twice in a row at every file operation of every workload, with torn writes: over
 //! a million states. `explore.rs` has the same with one crash. Run `cargo test --test exhaustive`.
-use afterimage_sim::explore::{Bounds, Level, explore};
+use afterimage_sim::execute::explore::{Bounds, Level, explore};
 use afterimage_sim::plan::{NamedPlan, Plan, WORKLOADS};
 
 #[test]

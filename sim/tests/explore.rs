@@ -1,12 +1,14 @@
 //! Cuts the power at every file operation of the workloads in `WORKLOADS`, also with torn writes.
 //! The engine must break no invariant, and planted bugs (mutants) must be found.
 
-use afterimage_sim::explore::{Bounds, Explored, Level, explore};
-use afterimage_sim::plan::seed_file::{Expectation, SeedFile};
-use afterimage_sim::plan::{MEMBER_STORE, NamedPlan, Plan, WORKLOADS, generate};
+use afterimage_sim::execute::explore::{Bounds, Explored, Level, explore};
+use afterimage_sim::execute::single;
+use afterimage_sim::generate::plan_of_seed;
+use afterimage_sim::mutants;
+use afterimage_sim::plan::seed_file::Expectation;
+use afterimage_sim::plan::{MEMBER_STORE, NamedPlan, Plan, SeedFile, WORKLOADS};
 use afterimage_sim::run::{Detail, RunOptions};
 use afterimage_sim::verdict::Verdict;
-use afterimage_sim::{mutants, single};
 
 const JOBS: usize = 2;
 
@@ -76,21 +78,18 @@ fn finds_in(plan: &Plan, mutant: &str, depth: u32, invariant: &str) {
     let explored = explore(plan, Some(mutant), bounds, &mut |_| true);
     let found = explored.violations.first();
     let found = found.unwrap_or_else(|| panic!("{} is not found in\n{plan}", mutant.name));
-    let verdict = Verdict::Fail(found.violation.invariant);
+    let verdict = Verdict::Fail(found.violation.rule.invariant());
     assert_eq!(verdict.to_string(), format!("fail({invariant})"));
     assert_eq!(found.replayed, verdict, "{}", describe(&explored));
 
     // Replay from the text of a seed file, as the command line does.
-    let file = SeedFile {
-        about: found.crash_point(),
-        expect: vec![Expectation {
-            mutant: Some(mutant.name.to_owned()),
-            verdict,
-        }],
-        plan: found.plan.clone(),
-    };
-    let read = SeedFile::parse(&file.to_string()).expect("a seed file");
-    let run = |mutant| single::run(&read.plan, &RunOptions::with_mutant(mutant)).verdict;
+    let expect = vec![Expectation {
+        mutant: Some(mutant.name.to_owned()),
+        verdict,
+    }];
+    let file = SeedFile::new(found.crash_point(), expect, found.plan.clone());
+    let read = file.to_string().parse::<SeedFile>().expect("a seed file");
+    let run = |mutant| single::run_store(&read.plan, &RunOptions::with_mutant(mutant)).verdict;
     assert_eq!(run(Some(mutant)), verdict);
     // Without the bug, the power cut may find nothing unsynced. The run is vacuous then.
     assert!(matches!(run(None), Verdict::Pass | Verdict::Vacuous));
@@ -181,7 +180,7 @@ fn the_workloads_with_damage_lose_what_they_say() {
     ];
     for (name, parts) in expected {
         let options = RunOptions::default().traced(Detail::Everything);
-        let report = single::run(&workload(name).plan(), &options);
+        let report = single::run_store(&workload(name).plan(), &options);
         let trace = report.trace.expect("a trace");
         let mut rest = trace.split_once("bit-rot").expect(&trace).1;
         for part in parts {
@@ -233,9 +232,9 @@ fn an_interrupted_salvage_keeps_the_term_of_a_damaged_hard_state() {
 fn a_members_store_survives_generated_faults() {
     let mut salvages = 0;
     for seed in 1..=100 {
-        let plan = generate(MEMBER_STORE, seed).expect("a scenario");
+        let plan = plan_of_seed(MEMBER_STORE, seed, false).expect("a scenario");
         let options = RunOptions::default().traced(Detail::Everything);
-        let report = single::run(&plan, &options);
+        let report = single::run_store(&plan, &options);
         assert_eq!(report.violation, None, "seed {seed}");
         salvages += u32::from(report.trace.expect("a trace").contains("-> damaged-"));
     }

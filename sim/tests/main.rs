@@ -2,7 +2,7 @@
 //! link its own copy of what they share. A new file runs only once it is listed here.
 
 mod available;
-mod deprecated;
+
 mod exemptions;
 mod explore;
 mod full_disks;

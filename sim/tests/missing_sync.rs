@@ -2,7 +2,7 @@
 //! nothing. For a bug that leaves out a sync, it names the file or directory of that sync.
 
 use afterimage_disk::explain::Report;
-use afterimage_sim::explore::{Level, explained};
+use afterimage_sim::execute::explore::{Level, explain_workload};
 use afterimage_sim::plan::WORKLOADS;
 
 #[test]
@@ -13,7 +13,8 @@ fn nothing_is_missing_in_the_engine() {
         .iter()
         .filter_map(|it| Some([(it, it.plain_plan()?), (it, it.plan())]));
     for (scenario, plan) in plans.flatten() {
-        let (recording, explained) = explained(&plan, mutant, Level::Prefixes, jobs).unwrap();
+        let (recording, explained) =
+            explain_workload(&plan, mutant, Level::Prefixes, jobs).unwrap();
         let findings = &explained.findings;
         let report = Report {
             recording: &recording,
@@ -28,7 +29,7 @@ fn nothing_is_missing_in_the_engine() {
 fn a_planted_bug_that_leaves_out_a_sync_is_explained_with_that_sync() {
     use afterimage_disk::explain::Kind;
     use afterimage_disk::recording::role;
-    use afterimage_sim::explore::{Bounds, explore};
+    use afterimage_sim::execute::explore::{Bounds, explore};
     use afterimage_sim::mutants;
     use afterimage_sim::plan::NamedPlan;
 
@@ -48,7 +49,8 @@ fn a_planted_bug_that_leaves_out_a_sync_is_explained_with_that_sync() {
         let found = explored.violations.first().expect("it is found");
         // `plan_before_crash` is the failing plan without its last crash.
         let plan = found.plan_before_crash.as_ref().expect("one power cut");
-        let (recording, explained) = explained(plan, Some(planted), Level::TwoFlips, 1).unwrap();
+        let (recording, explained) =
+            explain_workload(plan, Some(planted), Level::TwoFlips, 1).unwrap();
         let findings = &explained.findings;
         let syncs: Vec<String> = findings
             .iter()

@@ -2,23 +2,21 @@
 
 use std::collections::BTreeSet;
 
+use afterimage_sim::execute::Runner;
 use afterimage_sim::fault_model::{UnnoticedLoss, WaitCause};
 use afterimage_sim::mutants;
-use afterimage_sim::plan::{FullPlan, Plan};
+use afterimage_sim::plan::Plan;
 use afterimage_sim::report::RunReport;
 use afterimage_sim::run::{Detail, RunOptions};
-use afterimage_sim::runner::Runner;
 use afterimage_sim::verdict::{Invariant, Verdict};
 
 fn try_run(text: &str, is_traced: bool) -> RunReport {
-    let plan: FullPlan = text.parse().unwrap();
+    let plan: Plan = text.parse().unwrap();
     let options = RunOptions {
         trace: is_traced.then_some(Detail::Story),
         ..RunOptions::default()
     };
-    Runner::new(None)
-        .for_plan(&plan)
-        .run_with(&plan.base, options)
+    Runner::new(None).run_with(&plan, options)
 }
 
 fn run(text: &str, is_traced: bool) -> RunReport {
@@ -33,15 +31,13 @@ fn run(text: &str, is_traced: bool) -> RunReport {
 }
 
 fn run_with_bug(text: &str, bug: &str) -> RunReport {
-    let (plan, bug): (FullPlan, _) = (text.parse().unwrap(), mutants::find(bug).unwrap());
+    let (plan, bug): (Plan, _) = (text.parse().unwrap(), mutants::find(bug).unwrap());
     let options = RunOptions::with_mutant(Some(bug));
-    Runner::new(None)
-        .for_plan(&plan)
-        .run_with(&plan.base, options)
+    Runner::new(None).run_with(&plan, options)
 }
 
 fn waits(report: &RunReport) -> bool {
-    report.waited().is_some()
+    report.waited.is_some()
 }
 
 /// Three members have the committed commands 2 to 5. Four bits of `case` for each member say which
@@ -147,7 +143,7 @@ fn two_wiped_members_of_three_do_not_found_the_cluster_again() {
     let plan = "plan 2\nscenario repair\ncluster duration_ms=2000 converge_ms=4000\n\
         s1 @1000 wipe n1\ns2 @1000 wipe n2\n";
     let report = run(plan, true);
-    assert_eq!(report.waited(), Some(WaitCause::VotesForgotten));
+    assert_eq!(report.waited, Some(WaitCause::VotesForgotten));
     assert_eq!(report.faults["loss-accepted"], 1);
     let trace = report.trace.unwrap();
     assert!(
@@ -197,7 +193,7 @@ fn members_that_found_again_may_wait_only_if_the_first_voters_lack_a_majority() 
         for id in 2..=founders {
             plan += &format!("s1{id} @2000 roll_back n{id} down=200 by=2000\n");
         }
-        try_run(&plan, false).waited()
+        try_run(&plan, false).waited
     };
     assert_eq!(waited(2), Some(WaitCause::MemberGone));
     assert_eq!(waited(3), None);
@@ -215,7 +211,7 @@ fn joiners_that_have_gone_back_may_not_wait_if_they_can_elect_one_of_them() {
             s8 @3000 partition n2 for=1000\ns9 @3900 roll_back n2 by=895 down=0\n"
         );
         let report = try_run(&plan, false);
-        (report.verdict, report.waited())
+        (report.verdict, report.waited)
     };
     assert_eq!(ends(10_000), (Verdict::Pass, None));
     // No election fits into this deadline, which so stands in for a bug.
@@ -241,7 +237,7 @@ const FOUNDED_ALONE: &str = "plan 3\nscenario repair\ncluster nodes=1 spares=2 d
 #[test]
 fn a_founder_that_goes_back_in_reach_of_its_peers_is_repaired() {
     let report = run(FOUNDED_ALONE, false);
-    assert!(!report.faults.contains_key("founder-replaced") && report.waited().is_none());
+    assert!(!report.faults.contains_key("founder-replaced") && report.waited.is_none());
 }
 
 #[test]
@@ -349,7 +345,7 @@ fn a_removed_server_is_a_witness_while_it_runs() {
     let plan = "plan 3\nscenario repair\nseed 0x2cf5\ncluster nodes=1 spares=1 duration_ms=1000\n\
         workload clients=0\ns18 @358 add_learner n2 for=0\ns1 @422 remove n2 for=0\n\
         s20 @437 roll_back n1 down=0 by=79\n";
-    assert!(run(plan, false).waited().is_some());
+    assert!(run(plan, false).waited.is_some());
     let plan = format!("{plan}s21 @437 kill n2 down=500\n");
     let cause = try_run(&plan, false).outside_fault_model();
     assert_eq!(cause, Some(UnnoticedLoss::FounderAlone));
@@ -433,8 +429,8 @@ fn losses_have_a_text_form_that_needs_version_2() {
     let text = "plan 2\nscenario repair\nseed 0x0\ns1 @5 wipe n1 down=1\n\
         s2 @6 roll_back leader down=2 by=30\ns3 @7 delete n2 down=3 file=log-*\n\
         s4 @8 rot_entries n3 down=4 mask=5 headers\ns5 @9 kill n1 down=5\n";
-    assert_eq!(text.parse::<FullPlan>().unwrap().to_string(), text);
-    let refusal = |text: &str| text.parse::<FullPlan>().unwrap_err().to_string();
+    assert_eq!(text.parse::<Plan>().unwrap().to_string(), text);
+    let refusal = |text: &str| text.parse::<Plan>().unwrap_err().to_string();
     assert!(refusal(&text.replace("plan 2", "plan 1")).contains("after the line `plan 2`"));
     let many = String::from_iter((6..99).map(|id| format!("s{id} wipe n1 down=1\n")));
     let text = text.to_owned() + &many;

@@ -1,8 +1,10 @@
 //! A run writes its random choices back into its plan. This *resolved* plan must replay the same
 //! run.
 
-use afterimage_sim::plan::{Action, Plan, generate};
-use afterimage_sim::run::{RunOptions, run_fresh};
+use afterimage_sim::execute::Runner;
+use afterimage_sim::generate::plan_of_seed;
+use afterimage_sim::plan::{Action, Plan};
+use afterimage_sim::run::RunOptions;
 
 /// The number of crash steps that record their *fates*: which unsynced changes survived.
 fn resolved_cuts(plan: &Plan) -> usize {
@@ -17,8 +19,8 @@ fn resolved_cuts(plan: &Plan) -> usize {
 fn a_resolved_plan_has_the_fates_of_every_power_cut_and_replays_alike() {
     let mut crashes = 0;
     for seed in 0..12 {
-        let plan = generate("raft-3", seed).unwrap();
-        let first = run_fresh(&plan, RunOptions::default());
+        let plan = plan_of_seed("raft-3", seed, false).unwrap();
+        let first = Runner::new(None).run_with(&plan, RunOptions::default());
         crashes += first.activity.crashes;
         assert_eq!(
             resolved_cuts(&first.resolved) as u64,
@@ -26,7 +28,7 @@ fn a_resolved_plan_has_the_fates_of_every_power_cut_and_replays_alike() {
             "seed {seed}: a power cut without a step, or a step whose fates are unknown"
         );
         let text = first.resolved.to_string();
-        let again = run_fresh(&text.parse().unwrap(), RunOptions::default());
+        let again = Runner::new(None).run_with(&text.parse().unwrap(), RunOptions::default());
         assert_eq!(again.digest, first.digest, "seed {seed} drifts");
         assert_eq!(again.resolved.to_string(), text, "seed {seed}");
     }

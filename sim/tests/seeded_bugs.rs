@@ -1,6 +1,7 @@
 //! Tests the seeds that the table of seeded bugs lists.
 
-use afterimage_sim::__private::{Runner, is_caught, plan_of_seed};
+use afterimage_sim::execute::{Runner, is_caught};
+use afterimage_sim::generate::plan_of_seed;
 use afterimage_sim::mutants::catalogue;
 use afterimage_sim::run::RunOptions;
 use afterimage_sim::verdict::Verdict;

@@ -7,7 +7,8 @@ use std::fs;
 use std::path::Path;
 
 use afterimage_engine::__private::Knob;
-use afterimage_sim::__private::{Plan, plan_of_seed};
+use afterimage_sim::generate::plan_of_seed;
+use afterimage_sim::plan::Plan;
 
 /// The code in this directory of the repository, without tests.
 fn source(dir: &str) -> String {

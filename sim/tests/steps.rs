@@ -1,18 +1,18 @@
 //! The step `hold`, the target `any` and threads that lag, as a trace shows them.
 
-use afterimage_sim::plan::FullPlan;
+use afterimage_sim::execute::Runner;
+use afterimage_sim::plan::Plan;
 use afterimage_sim::report::RunReport;
 use afterimage_sim::run::{Detail, RunOptions};
-use afterimage_sim::runner::Runner;
 use afterimage_sim::verdict::Verdict;
 
 fn run(steps: &str) -> RunReport {
     let text =
         format!("plan 3\nscenario dense\ncluster duration_ms=1500\nworkload clients=0\n{steps}");
-    let plan: FullPlan = text.parse().unwrap();
+    let plan: Plan = text.parse().unwrap();
     assert_eq!(plan.to_string().parse().as_ref(), Ok(&plan));
-    let (runner, options) = (Runner::new(None).for_plan(&plan), RunOptions::default());
-    let report = runner.run_with(&plan.base, options.traced(Detail::Story));
+    let (runner, options) = (Runner::new(None), RunOptions::default());
+    let report = runner.run_with(&plan, options.traced(Detail::Story));
     assert_eq!(report.verdict, Verdict::Pass, "{}", report.detail());
     assert_eq!(
         runner.run_with(&report.resolved, options).digest,

@@ -4,11 +4,11 @@
 //! (`n1` is a node, `s5` a step of the plan). It must also fail with the planted bug (*mutant*) that
 //! it was written for. A shortened trace of seed 1 is an insta snapshot.
 
+use afterimage_sim::execute::Runner;
 use afterimage_sim::mutants;
-use afterimage_sim::plan::{FullPlan, NamedPlan};
+use afterimage_sim::plan::{NamedPlan, Plan};
 use afterimage_sim::report::RunReport;
 use afterimage_sim::run::{Detail, RunOptions};
-use afterimage_sim::runner::Runner;
 use afterimage_sim::verdict::Verdict;
 
 /// The seed varies the latencies and the clients' operations, not the plan's steps.
@@ -32,25 +32,25 @@ fn words(line: &str) -> String {
     words.filter(is_no_op_number).collect::<Vec<_>>().join(" ")
 }
 
-fn story(name: &str) -> FullPlan {
-    let plan = NamedPlan::story(name).expect("a story").full_plan();
+fn story(name: &str) -> Plan {
+    let plan = NamedPlan::story(name).expect("a story").plan();
     assert_eq!(plan.node, afterimage_sim::plan::NodeSetup::server());
-    assert_eq!(plan.base.scenario, name);
+    assert_eq!(plan.scenario, name);
     plan
 }
 
-fn run(plan: &FullPlan, seed: u64) -> RunReport {
+fn run(plan: &Plan, seed: u64) -> RunReport {
     run_with(plan, seed, RunOptions::default().traced(Detail::Story))
 }
 
-fn run_with(plan: &FullPlan, seed: u64, options: RunOptions) -> RunReport {
-    let mut base = plan.base.clone();
-    base.seed = seed;
-    Runner::new(None).for_plan(plan).run_with(&base, options)
+fn run_with(plan: &Plan, seed: u64, options: RunOptions) -> RunReport {
+    let mut plan = plan.clone();
+    plan.seed = seed;
+    Runner::new(None).run_with(&plan, options)
 }
 
 #[track_caller]
-fn check_course(plan: &FullPlan, expected: &[Expected]) {
+fn check_course(plan: &Plan, expected: &[Expected]) {
     for seed in SEEDS {
         let report = run(plan, seed);
         let trace = report.trace.as_deref().expect("asked for");
@@ -68,9 +68,7 @@ fn check(name: &str, expected: &[Expected], members: &[&str], files: Option<&str
     let plan = story(name);
     check_course(&plan, expected);
     let report = run(&plan, 1);
-    let again = Runner::new(None)
-        .for_plan(&plan)
-        .run_with(&report.resolved, RunOptions::default());
+    let again = Runner::new(None).run_with(&report.resolved, RunOptions::default());
     assert_eq!(again.digest, report.digest, "{name} replays differently");
     let trace = shorten(&report.trace.expect("asked for"), members, files);
     let mut settings = insta::Settings::clone_current();

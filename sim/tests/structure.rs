@@ -5,17 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// In the order of a run.
-const STAGES: [&str; 10] = [
-    "model",
-    "generate",
-    "check",
-    "execute",
-    "explain",
-    "shrink",
-    "search",
-    "campaign",
-    "compat",
-    "__private",
+const STAGES: [&str; 8] = [
+    "model", "generate", "check", "execute", "explain", "shrink", "search", "campaign",
 ];
 /// What the root of the crate takes from other crates.
 const OF_OTHER_CRATES: [&str; 7] = [
@@ -60,12 +51,11 @@ fn stage_of(path: &Path) -> &str {
     first.trim_end_matches(".rs")
 }
 
-/// The names after `crate::` that are no stage up to this one. A public module may export a released
-/// type, and `compat/tests.rs` checks that nothing imports it from there.
+/// The names after `crate::` that are no stage up to this one.
 fn later_imports(stage: &str, statement: &str) -> Vec<String> {
     let own = STAGES.iter().position(|it| *it == stage);
     let earlier = &STAGES[..=own.unwrap_or_else(|| panic!("{stage} is no stage"))];
-    let statement = statement.replace("pub use crate::compat::", "");
+
     let names = statement.split("crate::").skip(1).map(|path| {
         let mut words = path.split(|c: char| !c.is_alphanumeric() && c != '_');
         words.next().unwrap().to_owned()
@@ -80,7 +70,10 @@ fn each_stage_imports_only_earlier_stages() {
     let example = "use crate::execute::Runner; use crate::model::Plan; crate::plan::Net";
     assert_eq!(later_imports("check", example), ["execute", "plan"]);
     for (path, statements) in sources() {
-        for statement in statements.iter().filter(|_| stage_of(&path) != "lib") {
+        for statement in statements
+            .iter()
+            .filter(|_| !["lib", "__private"].contains(&stage_of(&path)))
+        {
             let later = later_imports(stage_of(&path), statement);
             assert!(later.is_empty(), "{}: {later:?}", path.display());
         }
@@ -100,13 +93,12 @@ fn only_the_checkers_raise_a_rule() {
     };
     let sources = sources().into_iter();
     let raising = sources.filter(|(_, statements)| statements.iter().any(|it| raises(&it)));
-    let (checkers, mut others): (Vec<_>, Vec<_>) =
+    let (checkers, others): (Vec<_>, Vec<_>) =
         (raising.map(|(path, _)| path)).partition(|path| stage_of(path) == "check");
-    // `compat` converts a released violation, and raises none.
-    others.retain(|path| stage_of(path) != "compat");
+
     assert!(checkers.len() > 10);
     // This file defines the type.
-    assert_eq!(others, [Path::new("model/outcome.rs")]);
+    assert_eq!(others, [Path::new("model/report.rs")]);
 }
 
 /// The names in the statement that belong to real programs. Text in quotes has no names.

@@ -5,11 +5,10 @@
 //! a `lost` line, and turns FAIL into PASS. The trace with a planted bug shows why a rule is
 //! needed.
 
-use afterimage_sim::__private::{Runner, StoredPlan};
+use afterimage_sim::execute::{Runner, single};
 use afterimage_sim::mutants;
-use afterimage_sim::plan::{Action, Plan, Step, StoreOp};
+use afterimage_sim::plan::{Action, Plan, SeedFile, Step, StoreOp};
 use afterimage_sim::run::{Detail, RunOptions};
-use afterimage_sim::single;
 use afterimage_sim::verdict::{Invariant, Verdict};
 
 /// Runs the plan `text`, with the bug `mutant` if given. Checks its trace, replay and verdict.
@@ -18,7 +17,7 @@ fn check(name: &str, text: &str, mutant: Option<&str>, verdict: Verdict) {
     let plan: Plan = text.parse().expect("a plan");
     let mutant = mutant.map(|name| mutants::find(name).expect("a mutant"));
     let options = RunOptions::with_mutant(mutant).traced(Detail::Story);
-    let report = single::run(&plan, &options);
+    let report = single::run_store(&plan, &options);
     // Each power cut must list the changes that survive (`keep`), so that none is random.
     let lacks_keep = |step: &Step| {
         matches!(
@@ -30,7 +29,7 @@ fn check(name: &str, text: &str, mutant: Option<&str>, verdict: Verdict) {
         !plan.steps.iter().any(lacks_keep),
         "{name}: a cut without keep"
     );
-    let again = single::run(&report.resolved, &options);
+    let again = single::run_store(&report.resolved, &options);
     assert_eq!(again.digest, report.digest, "{name} replays differently");
 
     let about = text.lines().take_while(|line| line.starts_with('#'));
@@ -117,7 +116,7 @@ mod planted {
 #[test]
 fn a_short_direct_write_is_completed_to_its_sector_before_the_rest() {
     let plan = include_str!("../../seeds/torn-after-a-short-direct-write.toml");
-    let plan = plan.parse::<StoredPlan>().unwrap().plan;
+    let plan = plan.parse::<SeedFile>().unwrap().plan;
     let report = Runner::new(None).run_with(&plan, RunOptions::default().traced(Detail::Story));
     assert_eq!(report.verdict, Verdict::Pass);
     let trace = report.trace.unwrap();

@@ -1,8 +1,8 @@
 //! `afterimage run` and `afterimage cluster`, which turn their arguments into a campaign.
 
 use afterimage_disk::shard::Shard;
-use afterimage_sim::__private::{SEARCH, SHARES};
-use afterimage_sim::run::SCENARIOS;
+use afterimage_sim::campaign::scenario::{SCENARIOS, SHARES};
+use afterimage_sim::search::SEARCH;
 
 use super::Campaign;
 use super::run::{self, Handling};

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use afterimage_sim::__private::FileError;
+use afterimage_sim::user_files::FileError;
 
 use super::{Campaign, Searches};
 use crate::error::Error;

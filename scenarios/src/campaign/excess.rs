@@ -3,7 +3,8 @@
 //! A shard is no fair sample: it has every N-th seed, and some generators choose the kind of plan by
 //! the seed's remainder. So only a whole campaign is held to the limits, by `run` or by `merge`.
 
-use afterimage_sim::__private::{SEARCH, ShareLimit};
+use afterimage_sim::campaign::ShareLimit;
+use afterimage_sim::search::SEARCH;
 
 use super::report::CampaignReport;
 

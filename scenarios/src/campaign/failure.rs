@@ -6,8 +6,10 @@ use std::path::Path;
 use afterimage_cluster::__private::{Harm, ProgramOutcome, ProgramRunner, Signature};
 use afterimage_disk::__private::safe_line;
 use afterimage_disk::numbers::plural;
-use afterimage_sim::__private::{Outcome, Plan, Refusal, RuleId};
+use afterimage_sim::plan::Plan;
+use afterimage_sim::report::{Refusal, RunReport};
 use afterimage_sim::shrink::StopReason;
+use afterimage_sim::verdict::RuleId;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -63,7 +65,7 @@ pub struct Impact {
 }
 
 impl Impact {
-    fn of(failed: &Outcome) -> Option<Self> {
+    fn of(failed: &RunReport) -> Option<Self> {
         let headline = failed.programs().failures().next()?.headline;
         Some(Impact {
             harm: headline.harm(),
@@ -125,7 +127,7 @@ impl Failure {
         };
         let wanted = handling.out.join(seed::file::name(&named, mutant));
         let (runner, can_be_repeated) = (&run.runner, run.can_be_repeated());
-        let save = |path: &Path, failed: &Outcome| {
+        let save = |path: &Path, failed: &RunReport| {
             let is_there = run.is_of_a_search
                 && seed::file::peek(path).is_ok_and(|it| it.plan == failed.resolved);
             let known = is_there.then(|| path.to_owned());

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use afterimage_disk::shard::Shard;
-use afterimage_sim::__private::SEARCH;
-use afterimage_sim::run::{ENOUGH_SEEDS, SCENARIOS};
+use afterimage_sim::campaign::scenario::{ENOUGH_SEEDS, SCENARIOS};
+use afterimage_sim::search::SEARCH;
 use serde::{Deserialize, Serialize};
 
 use super::Campaign;

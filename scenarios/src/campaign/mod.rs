@@ -30,9 +30,12 @@ use afterimage_cluster::__private::{Cluster, KnownText, ProgramRunner, Triage, t
 use afterimage_disk::disk::Profile;
 use afterimage_disk::rng::hash;
 use afterimage_disk::shard::Shard;
-use afterimage_sim::__private::{Plan, Refusal, Runner, Search, SeedRun, Source};
+use afterimage_sim::campaign::Source;
+use afterimage_sim::execute::{Runner, SeedRun};
 use afterimage_sim::mutants::MutantInfo;
-use afterimage_sim::plan::NamedPlan;
+use afterimage_sim::plan::{NamedPlan, Plan};
+use afterimage_sim::report::Refusal;
+use afterimage_sim::search::Search;
 use afterimage_sim::verdict::Verdict;
 
 use self::turns::Shares;

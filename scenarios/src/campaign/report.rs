@@ -8,8 +8,9 @@ use afterimage_cluster::__private::{GapClass, ProgramOutcome};
 use afterimage_disk::__private::safe_line;
 use afterimage_disk::numbers::{grouped, plural};
 use afterimage_disk::shard::Shard;
-use afterimage_sim::__private::{FAULT_NAMES, SearchProgress};
+use afterimage_sim::plan::FAULT_NAMES;
 use afterimage_sim::report::Activity;
+use afterimage_sim::search::SearchProgress;
 use afterimage_sim::verdict::Verdict;
 use serde::{Deserialize, Serialize};
 

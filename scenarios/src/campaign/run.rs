@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use afterimage_cluster::__private::{ProgramRunner, Ruling, Triage};
 use afterimage_disk::__private::ThreadRefused;
 use afterimage_disk::numbers::plural;
-use afterimage_sim::__private::{Refusal, note_failure};
+use afterimage_sim::execute::note_failure;
+use afterimage_sim::report::Refusal;
 use afterimage_sim::verdict::Verdict;
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -7,11 +7,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use afterimage_cluster::__private::ProgramRunner;
-use afterimage_sim::__private::{Plan, Runner, SeedRun, fingerprint};
+use afterimage_sim::execute::{Difference, Runner, SeedRun, fingerprint};
 use afterimage_sim::mutants::MutantInfo;
-use afterimage_sim::plan::Heal;
+use afterimage_sim::plan::{Heal, Plan};
 use afterimage_sim::run::{Detail, RunOptions};
-use afterimage_sim::runner::Difference;
 use afterimage_sim::verdict::Verdict;
 
 use crate::cli::{AgainArgs, Consent};

@@ -19,7 +19,7 @@ use std::ffi::OsString;
 use std::num::NonZeroUsize;
 use std::process::ExitCode;
 
-use afterimage_sim::run::SCENARIOS;
+use afterimage_sim::campaign::scenario::SCENARIOS;
 use clap::error::ErrorKind;
 use clap::{FromArgMatches, Parser, Subcommand};
 

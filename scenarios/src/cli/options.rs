@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use afterimage_disk::disk::Profile;
+use afterimage_sim::campaign::scenario::{SCENARIOS, is_known};
 use afterimage_sim::mutants::{self, MutantInfo};
 use afterimage_sim::plan::WORKLOADS;
-use afterimage_sim::run::{SCENARIOS, is_known};
 use clap::builder::{PossibleValue, PossibleValuesParser, RangedU64ValueParser, TypedValueParser};
 use clap::{Arg, Args, Command};
 

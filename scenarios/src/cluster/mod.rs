@@ -10,7 +10,7 @@ use std::sync::Arc;
 use afterimage_cluster::__private::{Cluster, ClusterFile, ImageOptions};
 use afterimage_disk::__private::safe_line;
 use afterimage_disk::disk::Profile;
-use afterimage_sim::__private::atomic::parent_of;
+use afterimage_sim::user_files::atomic::parent_of;
 
 use crate::cli::Consent;
 use crate::error::Error;

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use afterimage_cluster::__private::Cluster;
 use afterimage_disk::__private::safe_line;
-use afterimage_sim::__private::atomic::parent_of;
-use afterimage_sim::__private::{StoredCluster, StoredPlan};
+use afterimage_sim::plan::SeedFile;
+use afterimage_sim::plan::seed_file::StoredCluster;
+use afterimage_sim::user_files::atomic::parent_of;
 
 use crate::cli::Consent;
 use crate::error::Error;
@@ -22,7 +23,7 @@ fn base_of(seed_file: &Path) -> PathBuf {
 }
 
 /// The seed file as it is to be written to `path`.
-pub fn placed(mut file: StoredPlan, path: &Path) -> StoredPlan {
+pub fn placed(mut file: SeedFile, path: &Path) -> SeedFile {
     file.cluster = file.plan.cluster_file.as_ref().map(|source| {
         let base = base_of(path);
         let shared = base
@@ -48,7 +49,7 @@ pub fn placed(mut file: StoredPlan, path: &Path) -> StoredPlan {
 
 /// The text and the directory of the cluster file in the seed file at `path`.
 pub(super) fn description(text: &str, path: &Path) -> Option<(String, PathBuf)> {
-    let stored = text.parse::<StoredPlan>().ok()?.cluster?;
+    let stored = text.parse::<SeedFile>().ok()?.cluster?;
     Some((stored.file, base_of(path).join(stored.dir)))
 }
 
@@ -63,7 +64,7 @@ pub enum Images {
 
 /// Returns the programs for the plan of the seed file at `path`: those that are `named`, or else the file's own.
 pub fn attach(
-    file: &mut StoredPlan,
+    file: &mut SeedFile,
     path: &Path,
     named: Option<&Arc<Cluster>>,
     consent: Consent,

@@ -1,7 +1,7 @@
 //! `afterimage explore`: cuts the power at every crash point of a workload, and checks every state
 //! that this may leave on the disk. A workload (`scenario` in arguments and reports) is a short
 //! built-in plan for the engine's store. A crash point is a place between or within its file
-//! operations. The search itself is in `afterimage_sim::explore`; this module runs it and reports.
+//! operations. The search itself is in `afterimage_sim::execute::explore`; this module runs it and reports.
 
 pub mod report;
 
@@ -11,12 +11,9 @@ use std::path::Path;
 use afterimage_disk::__private::{Fixes, render_all};
 use afterimage_disk::numbers::grouped;
 use afterimage_disk::shard::Shard;
-use afterimage_sim::__private::{RuleId, Runner};
-use afterimage_sim::explore::{self, Bounds, Counterexample, Level};
-use afterimage_sim::mutants::MutantInfo;
-use afterimage_sim::plan::seed_file::{Expectation, SeedFile};
-use afterimage_sim::plan::{NamedPlan, Plan, WORKLOADS};
-use afterimage_sim::run::RunOptions;
+use afterimage_sim::execute::explore::{self, Bounds, Counterexample, Level};
+use afterimage_sim::plan::seed_file::Expectation;
+use afterimage_sim::plan::{NamedPlan, Plan, SeedFile, WORKLOADS};
 use afterimage_sim::verdict::Verdict;
 
 use self::report::{Violation, WorkloadReport, print_total, status};
@@ -24,15 +21,12 @@ use crate::causes::Cause;
 use crate::cli::{self, ExploreArgs};
 use crate::clock::Stopwatch;
 use crate::error::Error;
-use crate::files;
-use crate::interrupt;
-use crate::json;
 use crate::junit::Junit;
 use crate::out::progress::Progress;
 use crate::out::sinks;
-use crate::program;
 use crate::status::Status;
 use crate::tested_build::{Build, WithBuild};
+use crate::{files, interrupt, json, program};
 
 pub fn explore(args: &ExploreArgs) -> Result<Status, Error> {
     match recording_in(args).map_err(Error::Other)? {
@@ -174,7 +168,7 @@ fn explore_workloads(args: &ExploreArgs) -> Result<Status, Error> {
         let mut violations = explored.violations.iter();
         if let Some(plan) = violations.find_map(|found| found.plan_before_crash.as_ref()) {
             let (recording, explained) =
-                explore::explained(plan, mutant, bounds.level, bounds.jobs)?;
+                explore::explain_workload(plan, mutant, bounds.level, bounds.jobs)?;
             let findings = &explained.findings;
             let report =
                 render_all(Fixes::of_syncs(&explained, profile).diagnostics(&recording, findings));
@@ -211,20 +205,18 @@ fn save_violation(
     found: &Counterexample,
 ) -> Violation {
     let mutant = args.planted.mutant;
-    let verdict = Verdict::Fail(found.violation.invariant);
-    let file = SeedFile {
-        about: format!(
-            "explore {}: {verdict}: {}; {}",
-            scenario.name,
-            found.violation.detail,
-            found.crash_point()
-        ),
-        expect: vec![Expectation {
-            mutant: mutant.map(|mutant| mutant.name.to_owned()),
-            verdict: found.replayed,
-        }],
-        plan: found.plan.clone(),
-    };
+    let verdict = Verdict::Fail(found.violation.rule.invariant());
+    let about = format!(
+        "explore {}: {verdict}: {}; {}",
+        scenario.name,
+        found.violation.detail,
+        found.crash_point()
+    );
+    let expect = vec![Expectation {
+        mutant: mutant.map(|mutant| mutant.name.to_owned()),
+        verdict: found.replayed,
+    }];
+    let file = SeedFile::new(about, expect, found.plan.clone());
     let planted = mutant.map_or(String::new(), |mutant| format!("-{}", mutant.name));
     let shard = args.search.shard.map_or(String::new(), Shard::in_file_name);
     let name = format!(
@@ -233,19 +225,11 @@ fn save_violation(
         number + 1
     );
     Violation {
-        invariant: found.violation.invariant.name().to_owned(),
-        rule: Some(rule_of(found, mutant).to_string()),
+        invariant: found.violation.rule.invariant().name().to_owned(),
+        rule: Some(found.violation.rule.to_string()),
         crash_point: found.crash_point(),
         file: files::shown(files::attach(&args.search.out.join(name), &file).as_deref()),
         detail: found.violation.detail.clone(),
         replayed: found.replayed.to_string(),
     }
-}
-
-/// A counterexample names only its invariant. A replay of its plan names the rule.
-pub fn rule_of(found: &Counterexample, mutant: Option<&'static MutantInfo>) -> RuleId {
-    let (plan, invariant) = (found.plan.clone().into(), found.violation.invariant);
-    let replayed = Runner::new(mutant).run_with(&plan, RunOptions::with_mutant(mutant));
-    let rule = replayed.rule().filter(|rule| rule.invariant() == invariant);
-    rule.unwrap_or(invariant.into())
 }

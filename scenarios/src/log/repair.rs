@@ -11,7 +11,7 @@ use afterimage_disk::numbers::plural;
 use afterimage_engine::fs::OsFs;
 use afterimage_engine::inspect::{Action, Inspector, Loss, Repair};
 use afterimage_engine::threads::SystemEnv;
-use afterimage_sim::__private::atomic::{parent_of, sync_dir};
+use afterimage_sim::user_files::atomic::{parent_of, sync_dir};
 use serde::Serialize;
 
 use super::verify::{self, Findings, OutlookItem, ProblemItem, VerifyReport};

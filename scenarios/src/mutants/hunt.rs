@@ -4,12 +4,12 @@
 use std::ops::ControlFlow;
 
 use afterimage_disk::shard::Shard;
-use afterimage_sim::__private::{RuleId, Runner, is_caught};
-use afterimage_sim::explore::{Bounds, Counterexample, Level, explained, explore};
+use afterimage_sim::campaign::scenario::SCENARIOS;
+use afterimage_sim::execute::explore::{Bounds, Counterexample, Level, explain_workload, explore};
+use afterimage_sim::execute::{Runner, is_caught};
 use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::{NamedPlan, STORE, WORKLOADS};
-use afterimage_sim::run::{RunOptions, SCENARIOS};
-use afterimage_sim::verdict::{Invariant, Verdict};
+use afterimage_sim::verdict::{Invariant, RuleId, Verdict};
 
 use crate::campaign::Campaign;
 use crate::campaign::turns::Shares;
@@ -63,17 +63,12 @@ pub fn by_exploring(
             plan.disk.profile = args.profile.unwrap_or_default();
             let explored = explore(&plan, Some(mutant), bounds, keep_going);
             hunt.tried += explored.counts.states;
-            let replay = |found: &Counterexample| {
-                Runner::new(Some(mutant)).run_with(
-                    &found.plan.clone().into(),
-                    RunOptions::with_mutant(Some(mutant)),
-                )
-            };
+            let replay = |found: &Counterexample| Runner::new(Some(mutant)).run(&found.plan);
             if let Some(found) = explored.violations.first()
                 && is_caught(mutant, &replay(found))
             {
-                hunt.invariant = Some(found.violation.invariant);
-                hunt.rule = Some(crate::explore::rule_of(found, Some(mutant)));
+                hunt.invariant = Some(found.violation.rule.invariant());
+                hunt.rule = Some(found.violation.rule);
                 hunt.causes = causes(found, mutant, bounds)?;
                 return Ok(Some(hunt));
             }
@@ -92,7 +87,7 @@ fn causes(
     let Some(plan) = &found.plan_before_crash else {
         return Ok(Vec::new());
     };
-    let (recording, explained) = explained(plan, Some(mutant), bounds.level, bounds.jobs)?;
+    let (recording, explained) = explain_workload(plan, Some(mutant), bounds.level, bounds.jobs)?;
     Ok(Cause::all(&recording, &explained.findings))
 }
 

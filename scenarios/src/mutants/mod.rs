@@ -7,9 +7,8 @@ use std::io::Write;
 use std::time::Duration;
 
 use afterimage_disk::numbers::{grouped, plural, seconds};
-use afterimage_sim::__private::{RuleId, why_masked};
-use afterimage_sim::mutants::{MutantInfo, catalogue, impossible};
-use afterimage_sim::verdict::Invariant;
+use afterimage_sim::mutants::{MutantInfo, catalogue, impossible, why_masked};
+use afterimage_sim::verdict::{Invariant, RuleId};
 use serde::Serialize;
 
 use self::hunt::Hunt;

@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use afterimage_disk::recording::Recording;
-use afterimage_sim::__private::atomic::{Replacement, links_from, parent_of};
+use afterimage_sim::user_files::atomic::{Replacement, links_from, parent_of};
 
 use super::{Out, accept_closed_pipe, delivered, privacy};
 use crate::error::Error;

@@ -13,14 +13,14 @@ use std::path::Path;
 use afterimage_cluster::__private::{Halt, ProgramFinding, ProgramOutcome, ProgramRunner};
 use afterimage_disk::__private::safe_line;
 use afterimage_disk::numbers::{grouped, plural, seconds};
-use afterimage_sim::__private::{
-    Explained, IdleStep, Outcome, Plan, Refusal, RuleId, Runner, idle_steps, note_failure,
-    require_effects,
-};
+use afterimage_sim::execute::{Runner, note_failure};
+use afterimage_sim::explain::Explained;
 use afterimage_sim::mutants::MutantInfo;
+use afterimage_sim::plan::Plan;
 use afterimage_sim::plan::seed_file::Expectation;
+use afterimage_sim::report::{IdleStep, Refusal, RunReport, idle_steps, require_effects};
 use afterimage_sim::run::{Detail, RunOptions};
-use afterimage_sim::verdict::{Invariant, Verdict};
+use afterimage_sim::verdict::{Invariant, RuleId, Verdict};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -153,7 +153,7 @@ fn run_and_report(args: &ReplayArgs, loaded: LoadedPlan) -> Result<Status, Error
         scenario: &report.resolved.scenario,
         seed: loaded.seed,
         verdict: report.verdict_name(),
-        outside_fault_model: report.outside_fault_model.map(|cause| cause.name()),
+        outside_fault_model: report.outside_fault_model().map(|cause| cause.name()),
         waited: report.waited.map(|cause| cause.name()),
         invariant: invariant.map(Invariant::name),
         rule: report.rule().map(RuleId::name),
@@ -186,7 +186,7 @@ fn run_plan(
     options: RunOptions,
     args: &ReplayArgs,
     out: &mut Out,
-) -> Result<Outcome, Error> {
+) -> Result<RunReport, Error> {
     let mut written = Ok(());
     let report = runner.run_bounded(plan, options, |text| {
         if args.trace && written.is_ok() {
@@ -270,7 +270,7 @@ fn print_notes(
     out: &mut Out,
     loaded: &LoadedPlan,
     mutant: Option<&MutantInfo>,
-    report: &Outcome,
+    report: &RunReport,
     gaps: &Gaps,
 ) -> Result<(), Error> {
     if let Some(served) = served_in_words(&report.programs().served) {
@@ -348,7 +348,7 @@ fn same_command(args: &ReplayArgs, plan: &Plan) -> String {
     )
 }
 
-fn write_history(sink: Option<Sink>, report: &Outcome) {
+fn write_history(sink: Option<Sink>, report: &RunReport) {
     let own = report.history.as_ref().map(ToString::to_string);
     if let (Some(sink), Some(text)) = (sink, own.as_ref().or(report.programs().history.as_ref())) {
         sink.write(text.as_bytes());
@@ -417,7 +417,7 @@ fn json_lines(document: &Value) -> String {
 }
 
 /// The command that contains the whole plan of a failed run, as one word.
-fn packed_command(failed: &Outcome, mutant: Option<&MutantInfo>) -> Result<String, Error> {
+fn packed_command(failed: &RunReport, mutant: Option<&MutantInfo>) -> Result<String, Error> {
     let file = placed(seed::file::of_failure(failed, mutant), Path::new("."));
     let word = packed::word(&file.to_string())?;
     let mutant = cli::option("mutant", mutant.map(|mutant| mutant.name));
@@ -429,7 +429,7 @@ fn packed_command(failed: &Outcome, mutant: Option<&MutantInfo>) -> Result<Strin
 
 fn print(
     out: &mut Out,
-    report: &Outcome,
+    report: &RunReport,
     expected: Option<Verdict>,
     took: &str,
 ) -> Result<(), Error> {
@@ -461,7 +461,7 @@ fn print(
     }
     if let Some(violation) = &report.violation {
         writeln!(out, "  observed  {}", violation.detail)?;
-        if let Some(cause) = report.outside_fault_model {
+        if let Some(cause) = report.outside_fault_model() {
             let rule = violation.rule;
             writeln!(
                 out,

@@ -15,7 +15,7 @@ use afterimage_disk::__private::safe_line;
 use afterimage_disk::disk::Kind;
 use afterimage_disk::recording::Rights;
 use afterimage_recorder::__private::lay_out_entries;
-use afterimage_sim::__private::{Outcome, Refusal};
+use afterimage_sim::report::{Refusal, RunReport};
 use afterimage_sim::run::{Detail, RunOptions};
 
 use crate::cli::ReplayArgs;
@@ -57,7 +57,7 @@ pub fn write_out(args: &ReplayArgs, loaded: &LoadedPlan, into: &Path) -> Result<
 }
 
 /// A run that has ended at the wanted time, and a clause that says why this time was chosen.
-fn chosen_run(args: &ReplayArgs, loaded: &LoadedPlan) -> Result<(Outcome, String), Error> {
+fn chosen_run(args: &ReplayArgs, loaded: &LoadedPlan) -> Result<(RunReport, String), Error> {
     if let Some(at_us) = args.until_us {
         let run = run_until(args, loaded, Some(at_us), None)?;
         if run.simulated_us < at_us {
@@ -103,7 +103,7 @@ fn run_until(
     loaded: &LoadedPlan,
     at_us: Option<u64>,
     at_start: Option<Start>,
-) -> Result<Outcome, Error> {
+) -> Result<RunReport, Error> {
     let mutant = args.planted.mutant;
     let mut options = RunOptions::with_mutant(mutant);
     options.history = true;

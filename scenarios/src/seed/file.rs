@@ -8,11 +8,13 @@ use std::sync::Arc;
 use afterimage_cluster::__private::Cluster;
 use afterimage_disk::__private::safe_line;
 use afterimage_disk::disk::Profile;
-use afterimage_sim::__private::plans::{self, Listing, text_of};
-use afterimage_sim::__private::{FileError, Outcome, Plan, StoredPlan, is_hand_written};
+use afterimage_sim::campaign::scenario::is_known;
 use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::seed_file::Expectation;
-use afterimage_sim::run::is_known;
+use afterimage_sim::plan::{Plan, SeedFile};
+use afterimage_sim::report::{RunReport, is_hand_written};
+use afterimage_sim::user_files::FileError;
+use afterimage_sim::user_files::plans::{self, Listing, text_of};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::cli::{Consent, PACKED_PREFIX, SeedOrFile};
@@ -24,7 +26,7 @@ use crate::out::{Out, packed};
 
 /// A seed file or a bare plan, as read from a file.
 pub struct PlanFile {
-    pub file: StoredPlan,
+    pub file: SeedFile,
     /// The real programs that are the plan's members.
     pub cluster: Option<Arc<Cluster>>,
     /// Whether a step without an effect makes its run vacuous.
@@ -42,7 +44,7 @@ pub fn read(
 }
 
 /// For a comparison only: the plan lacks its programs.
-pub fn peek(path: &Path) -> Result<StoredPlan, Error> {
+pub fn peek(path: &Path) -> Result<SeedFile, Error> {
     text_of(path)?
         .parse()
         .map_err(|error| Error::in_file(path, error))
@@ -57,7 +59,7 @@ pub fn scenario_of(source: &SeedOrFile) -> Option<String> {
         SeedOrFile::Packed(word) => packed::unpack(word).ok()?,
         _ => return None,
     };
-    Some(text.parse::<StoredPlan>().ok()?.plan.scenario)
+    Some(text.parse::<SeedFile>().ok()?.plan.scenario)
 }
 
 /// Refuses a directory without any plan.
@@ -111,7 +113,7 @@ fn parse(
 ) -> Result<PlanFile, Error> {
     let bad = |what: String| Error::in_file(path, what);
     let mut file = text
-        .parse::<StoredPlan>()
+        .parse::<SeedFile>()
         .map_err(|error| bad(error.to_string()))?;
     let cluster = cluster::stored::attach(&mut file, path, named, consent, images)?;
     let scenario = &file.plan.scenario;
@@ -132,13 +134,13 @@ fn parse(
 }
 
 /// The plan of a failed run as it was carried out, in a seed file that expects this failure.
-pub fn of_failure(failed: &Outcome, mutant: Option<&MutantInfo>) -> StoredPlan {
+pub fn of_failure(failed: &RunReport, mutant: Option<&MutantInfo>) -> SeedFile {
     let Plan { scenario, seed, .. } = &failed.resolved;
     let (verdict, detail) = (failed.verdict, failed.detail());
     let about = one_line(&format!("{scenario}, seed {seed:#x}: {verdict}: {detail}"));
     let mutant = mutant.map(|mutant| mutant.name.to_owned());
     let plan = failed.resolved.clone();
-    StoredPlan::new(about, vec![Expectation { mutant, verdict }], plan)
+    SeedFile::new(about, vec![Expectation { mutant, verdict }], plan)
 }
 
 /// The file name for a failure of this plan. There is one for each scenario, seed, profile and

@@ -5,10 +5,11 @@ use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 
 use afterimage_disk::numbers::plural;
-use afterimage_sim::__private::{Plan, StoredPlan, plans};
 use afterimage_sim::plan::seed_file::Expectation;
+use afterimage_sim::plan::{Plan, SeedFile};
 use afterimage_sim::run::RunOptions;
 use afterimage_sim::shrink::StopReason;
+use afterimage_sim::user_files::plans;
 use afterimage_sim::verdict::Verdict;
 use anstream::adapter::strip_str;
 use clap::Parser;
@@ -157,7 +158,7 @@ fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
 }
 
 /// Finds a file that already has this plan and these expectations, whatever its seed.
-fn find_duplicate(dir: &Path, file: &StoredPlan) -> Result<Option<PathBuf>, Error> {
+fn find_duplicate(dir: &Path, file: &SeedFile) -> Result<Option<PathBuf>, Error> {
     for path in plans::list(dir)?.plans {
         let mut other = match file::peek(&path) {
             Ok(other) => other,

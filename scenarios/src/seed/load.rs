@@ -6,13 +6,15 @@ use std::sync::Arc;
 
 use afterimage_cluster::__private::{Cluster, ProgramRunner};
 use afterimage_disk::disk::Profile;
-use afterimage_sim::__private::{Plan, Runner, Search, plan_of_seed};
+use afterimage_sim::campaign::scenario::SCENARIOS;
+use afterimage_sim::execute::Runner;
+use afterimage_sim::generate::plan_of_seed;
 use afterimage_sim::mutants::MutantInfo;
+use afterimage_sim::plan::Plan;
 use afterimage_sim::plan::seed_file::Expectation;
-use afterimage_sim::run::SCENARIOS;
+use afterimage_sim::search::Search;
 
-use super::file;
-use super::file::PlanFile;
+use super::file::{self, PlanFile};
 use crate::cli::{ClusterOption, Consent, Seed, SeedOrFile};
 use crate::cluster;
 use crate::cluster::stored::Images;

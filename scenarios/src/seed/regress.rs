@@ -7,12 +7,11 @@ use std::path::{Path, PathBuf};
 
 use afterimage_cluster::__private::ProgramRunner;
 use afterimage_disk::numbers::plural;
-use afterimage_sim::__private::{
-    IdleStep, Outcome, Plan, Runner, StoredPlan, idle_steps, note_failure, require_effects,
-};
+use afterimage_sim::execute::{Runner, note_failure, pool};
 use afterimage_sim::mutants::{self, MutantInfo};
+use afterimage_sim::plan::{Plan, SeedFile};
+use afterimage_sim::report::{IdleStep, RunReport, idle_steps, require_effects};
 use afterimage_sim::run::{Detail, RunOptions};
-use afterimage_sim::runner::pool;
 use afterimage_sim::verdict::Verdict;
 use serde::Serialize;
 
@@ -214,7 +213,7 @@ pub(super) fn verdict_of(
         }
         _ if let Some(gap) = gaps.blind().next() => format!("no verdict, since {}", gap.text),
         Verdict::Pass if mutant.is_none() && !missed.is_empty() => Verdict::Vacuous.to_string(),
-        Verdict::Vacuous if must_be_outside => match report.outside_fault_model {
+        Verdict::Vacuous if must_be_outside => match report.outside_fault_model() {
             Some(_) => Verdict::Vacuous.to_string(),
             None => "no loss outside the fault model".to_owned(),
         },
@@ -234,7 +233,7 @@ pub(super) fn verdict_of(
     }
 }
 
-pub(super) fn missed_points(required: &[String], run: &Outcome) -> Vec<String> {
+pub(super) fn missed_points(required: &[String], run: &RunReport) -> Vec<String> {
     let mut reached = run.points();
     reached.extend(&run.branches);
     required
@@ -276,7 +275,7 @@ fn result_of_file(case: &Case, missed: &[Missed], idle: &[IdleStepOfFile]) -> St
     };
     // A file whose seeded bug or coverage points show that it still tests something needs no remark.
     // The only points of programs are their faults, which happen also when they are badly aimed.
-    let StoredPlan {
+    let SeedFile {
         expect, reaches, ..
     } = &case.file.file;
     let is_proven = missed.is_empty()

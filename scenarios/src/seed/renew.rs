@@ -7,20 +7,20 @@ use std::path::Path;
 
 use afterimage_cluster::__private::ProgramRunner;
 use afterimage_disk::numbers::plural;
-use afterimage_sim::__private::atomic::{parent_of, sync_dir};
-use afterimage_sim::__private::plans::replace_plan;
-use afterimage_sim::__private::{Outcome, Plan, Runner, near};
-use afterimage_sim::mutants;
-use afterimage_sim::mutants::MutantInfo;
+use afterimage_sim::execute::{Runner, pool};
+use afterimage_sim::mutants::{self, MutantInfo};
+use afterimage_sim::plan::Plan;
+use afterimage_sim::report::RunReport;
 use afterimage_sim::run::RunOptions;
-use afterimage_sim::runner::pool;
+use afterimage_sim::search::near;
+use afterimage_sim::user_files::atomic::{parent_of, sync_dir};
+use afterimage_sim::user_files::plans::replace_plan;
 use afterimage_sim::verdict::Verdict;
 use serde::Serialize;
 
 use super::file::{self, PlanFile};
 use super::load::draw;
-use super::regress;
-use super::regress::Replayed;
+use super::regress::{self, Replayed};
 use crate::cli::{self, RenewArgs};
 use crate::cluster::stored::Images;
 use crate::error::Error;
@@ -192,7 +192,7 @@ fn find(
     expected: &[(Option<&'static MutantInfo>, Verdict)],
     budget: u64,
     jobs: usize,
-) -> Option<(u64, Outcome)> {
+) -> Option<(u64, RunReport)> {
     let old = &file.file.plan;
     let reaches = &file.file.reaches;
     let try_plan = |number: u64| {

@@ -1,8 +1,10 @@
 //! Shrinks a failure for `shrink` and `keep`, with a progress bar.
 
 use afterimage_disk::numbers::plural;
-use afterimage_sim::__private::{Outcome, Runner, Shrunk};
+use afterimage_sim::execute::Runner;
 use afterimage_sim::mutants::MutantInfo;
+use afterimage_sim::report::RunReport;
+use afterimage_sim::shrink::Shrunk;
 use afterimage_sim::verdict::{Invariant, Verdict};
 
 use crate::interrupt;
@@ -24,7 +26,7 @@ pub struct Goal {
 pub fn smallest_with_progress(
     runner: Runner,
     goal: &Goal,
-    failed: Outcome,
+    failed: RunReport,
     jobs: usize,
     budget: u64,
 ) -> Shrunk {

@@ -9,7 +9,7 @@ use std::process::Command;
 
 use afterimage_disk::recording::Recording;
 use afterimage_prerequisites::require;
-use afterimage_sim::plan::seed_file::{FullSeedFile, SeedFile};
+use afterimage_sim::plan::SeedFile;
 use serde_json::{Deserializer, Value};
 
 use crate::machine::recorder;
@@ -298,12 +298,12 @@ fn released_seed_files_and_plans_are_read_whole() {
     let later = later.map(|entry| entry.unwrap().path()).collect();
     for path in [files("seeds", "toml"), files("plans", "toml"), later].concat() {
         let text = read(&path);
-        let full: FullSeedFile = text.parse().expect("a seed file");
+        let full: SeedFile = text.parse().expect("a seed file");
         assert_eq!(full.to_string(), as_written_today(&text));
         assert_eq!(full.to_string().parse(), Ok(full));
         let bare = text.split("'''\n").nth(1).expect("a plan");
         if bare.starts_with("plan 1\n") {
-            let file = SeedFile::parse(&text).expect("a seed file");
+            let file = text.parse::<SeedFile>().expect("a seed file");
             assert_eq!(file.to_string(), text);
             assert_eq!(bare.parse(), Ok(file.plan));
         }
@@ -317,7 +317,7 @@ fn released_plans_for_real_programs_are_read_whole() {
         for name in ["adapter.toml", "generated.toml"] {
             let text = read(&golden(set).join("cluster-seeds").join(name));
             let bare = text.split("'''\n").nth(1).expect("a plan");
-            let plan: afterimage_sim::__private::Plan = bare.parse().expect("a plan");
+            let plan: afterimage_sim::plan::Plan = bare.parse().expect("a plan");
             assert_eq!(plan.to_string(), bare);
         }
     }
@@ -337,7 +337,7 @@ fn a_released_conversion_of_a_compose_file_lacks_only_its_image() {
 #[test]
 fn a_plan_of_version_2_is_read_whole() {
     let text = read(&golden("plan-2.toml"));
-    let file: FullSeedFile = text.parse().expect("a seed file");
+    let file: SeedFile = text.parse().expect("a seed file");
     let node = file.plan.node;
     assert_eq!(
         (
@@ -354,31 +354,28 @@ fn a_plan_of_version_2_is_read_whole() {
 #[test]
 fn a_plan_of_version_3_is_read_whole() {
     let text = read(&golden("plan-3.toml"));
-    let file: FullSeedFile = text.parse().expect("a seed file");
-    assert_eq!(file.plan.base.steps[0].action.name(), "wipe");
+    let file: SeedFile = text.parse().expect("a seed file");
+    assert_eq!(file.plan.steps[0].action.name(), "wipe");
     assert_eq!(file.to_string(), text);
 }
 
 #[test]
 fn a_plan_of_version_4_is_read_whole() {
-    let file: FullSeedFile = read(&golden("plan-4.plan")).parse().expect("a plan");
+    let file: SeedFile = read(&golden("plan-4.plan")).parse().expect("a plan");
     let spelled_out = "plan 3\nscenario raft-5\nseed 0x0\ncluster nodes=5 duration_ms=2000\n\
                        node apply_us=100 lends_reads\ns1 @500 wipe n5 down=200\n";
     assert_eq!(file.plan.to_string(), spelled_out);
     let text = read(&golden("plan-4-store.toml"));
-    let file: FullSeedFile = text.parse().expect("a seed file");
+    let file: SeedFile = text.parse().expect("a seed file");
     assert!(text.contains(&file.plan.to_string()));
 }
 
-/// The public types would drop the section `programs`, so they refuse it.
 #[test]
 fn a_plan_of_version_5_is_read_whole() {
     for name in ["plan-5.plan", "plan-5-series.plan"] {
         let text = read(&golden(name));
-        let plan: afterimage_sim::__private::Plan = text.parse().expect("a plan");
+        let plan: afterimage_sim::plan::Plan = text.parse().expect("a plan");
         assert_eq!(plan.to_string(), text);
-        let refusal = text.parse::<FullSeedFile>().unwrap_err().to_string();
-        assert!(refusal.contains("only for the command line"), "{refusal}");
     }
 }
 

@@ -5,19 +5,14 @@ use std::{fmt, thread};
 
 use afterimage_disk::lines::safe_for_logs;
 
-pub use crate::compat::report::Failure;
 use crate::explain::Explained;
 use crate::model::verdict::Verdict;
-use crate::model::{Outcome, Plan, RuleId};
+use crate::model::{Plan, RuleId, RunReport};
 use crate::numbers::plural;
 
 /// The environment variable with a single seed to run. The whole trace of that seed is printed.
 pub(super) const REPLAY: &str = "AFTERIMAGE_REPLAY";
 pub(super) const NO_SEEDS: &str = "no seed was run, so nothing was tested.";
-/// In `Failure::trace`, the explanation follows this line: a released struct can get no new field.
-const EXPLANATION: &str = "\nexplanation:\n";
-/// Begins the last line of the explanation, if the HTML report was written.
-const REPORT: &str = "\nHTML report: ";
 
 /// The result of a campaign.
 #[derive(Debug, Default)]
@@ -35,7 +30,7 @@ pub struct Campaigned {
 }
 
 impl Campaigned {
-    pub(super) fn count(&mut self, report: &Outcome) {
+    pub(super) fn count(&mut self, report: &RunReport) {
         self.seeds += 1;
         self.client_ops += report.activity.client_ops;
         self.power_cuts += report.activity.crashes;
@@ -75,19 +70,41 @@ impl fmt::Display for Campaigned {
     }
 }
 
+/// A seed that broke a rule, that tested nothing, or whose second run differed from the first.
+#[derive(Debug)]
+pub struct Failure {
+    pub seed: u64,
+    /// The rule that was broken.
+    pub verdict: Verdict,
+    /// A description of the violation.
+    pub what: String,
+    /// The number of steps in the seed's plan, before it was made smaller.
+    pub steps: usize,
+    /// The smallest plan that breaks the same rule. [`replay`](crate::Campaign::replay) runs
+    /// its text.
+    pub plan: Plan,
+    /// The trace of the smallest plan, or the first difference between two runs.
+    pub trace: String,
+    /// The kind of mistake, if the records of the run show it and the plan passes without the hazard
+    /// that it needs. The explanation has the details.
+    pub hint: Option<&'static str>,
+    explanation: Option<String>,
+    report_file: Option<PathBuf>,
+}
+
 impl Failure {
     /// The few events that led to the failure, in words, and where the HTML report is. `None` if
     /// the run hung, or broke no rule.
     pub fn explanation(&self) -> Option<&str> {
-        Some(self.trace.split_once(EXPLANATION)?.1)
+        self.explanation.as_deref()
     }
 
     /// The HTML report. If it could not be written, the explanation says why.
     pub fn report(&self) -> Option<&Path> {
-        Some(Path::new(self.explanation()?.rsplit_once(REPORT)?.1))
+        self.report_file.as_deref()
     }
 
-    pub(super) fn new(report: Outcome) -> Self {
+    pub(super) fn new(report: RunReport) -> Self {
         Failure {
             seed: report.resolved.seed,
             verdict: report.verdict,
@@ -98,26 +115,39 @@ impl Failure {
                     rule => format!("{} (rule `{rule}`)", found.detail),
                 }),
             steps: report.resolved.steps.len(),
-            plan: report.resolved.into(),
+            plan: report.resolved,
             trace: report.trace.unwrap_or_default(),
             hint: None,
+            explanation: None,
+            report_file: None,
         }
     }
 
     pub(super) fn explained(run: Explained, report_file: Result<PathBuf, String>) -> Self {
         let story = run.text().join("\n");
-        let report_file = match report_file {
-            Ok(path) => format!("{REPORT}{}", path.display()),
-            Err(why) => format!("\nno HTML report: {why}"),
+        let whereabouts = match &report_file {
+            Ok(path) => format!("HTML report: {}", path.display()),
+            Err(why) => format!("no HTML report: {why}"),
         };
-        let mut failure = Failure::new(run.report);
-        failure.trace += &format!("{EXPLANATION}{story}{report_file}");
-        failure.hint = run.hint;
-        failure
+        Failure {
+            hint: run.hint,
+            explanation: Some(format!("{story}\n{whereabouts}")),
+            report_file: report_file.ok(),
+            ..Failure::new(run.report)
+        }
+    }
+
+    /// Names the run of which this is the shrunk form.
+    pub(super) fn of_seed(self, seed: u64, steps: usize) -> Self {
+        Failure {
+            seed,
+            steps,
+            ..self
+        }
     }
 
     pub(super) fn vacuous(plan: Plan, what: String) -> Self {
-        let report = Outcome::empty(plan, Verdict::Vacuous);
+        let report = RunReport::empty(plan, Verdict::Vacuous);
         Failure {
             what,
             ..Failure::new(report)
@@ -134,9 +164,11 @@ impl Failure {
                    and no randomness that does not come from libc (`fastrand`, `rand` before 0.9)."
                 .to_owned(),
             steps: plan.steps.len(),
-            plan: plan.into(),
+            plan,
             trace: difference,
             hint: None,
+            explanation: None,
+            report_file: None,
         }
     }
 }

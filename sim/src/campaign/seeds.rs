@@ -4,11 +4,11 @@ use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use crate::execute::{Difference, Runner, SeedRun, fingerprint, pool};
-use crate::model::outcome::Refusal;
-use crate::model::run_options::Detail;
+use crate::model::report::Refusal;
+use crate::model::run::Detail;
 use crate::model::trace::first_difference;
 use crate::model::verdict::Verdict;
-use crate::model::{Outcome, Plan};
+use crate::model::{Plan, RunReport};
 use crate::search::Search;
 
 /// Where the plan of a run comes from.
@@ -139,7 +139,7 @@ impl Runner {
     pub fn compare<E>(
         &self,
         plan: &Plan,
-        report: &Outcome,
+        report: &RunReport,
         again: impl Fn(Option<Detail>) -> Result<(String, String), E>,
     ) -> Result<Option<Difference>, E> {
         let first = fingerprint(report);

@@ -53,8 +53,8 @@ pub(crate) mod testing;
 use afterimage_engine::NodeId;
 use xxhash_rust::xxh3::Xxh3;
 
+pub use self::all::Checkers;
 use self::detail::{CheckResult, ViolationDetail, broken};
-pub use crate::compat::checkers::Checkers;
 pub(crate) use crate::model::plan::{DISK_ROLLED_BACK, DISK_WIPED, FILE_DELETED};
 use crate::model::trace::{Contents, Record, TraceEvent};
 use crate::model::verdict::Invariant;

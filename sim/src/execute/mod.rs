@@ -21,6 +21,10 @@ pub(crate) mod subject;
 pub(crate) mod watchdog;
 pub mod world;
 
+pub use self::abort::{note_failure, set_program_name};
+pub use self::caught::is_caught;
+pub use self::recorder::Recorder;
 pub use self::runner::Runner;
 pub use self::seed_run::{Difference, SeedRun, fingerprint};
-pub use self::subject::{Budgets, Strategies};
+pub use self::subject::{Budgets, CoarseWay, ExternalSubject, Strategies};
+pub use self::watchdog::report_progress;

@@ -16,18 +16,18 @@ use crate::model::fault_model::{UNNOTICED_LOSS, UnnoticedLoss, WAITS_FOR_REPAIR,
 use crate::model::idle_steps::StepEffects;
 use crate::model::memory::TraceSink;
 use crate::model::report::Activity;
-use crate::model::run_options::{Detail, RunOptions};
+use crate::model::run::{Detail, RunOptions};
 use crate::model::step_note::StepNote;
 use crate::model::trace::text::line;
 use crate::model::trace::{Digest, History, Record, Sometimes, Style, TraceEvent, Watermarks};
 use crate::model::verdict::{Invariant, Verdict};
 use crate::model::walkthrough::events::{About, Walkthrough};
-use crate::model::{Finding, Outcome, Plan, RuleId, Step};
+use crate::model::{Finding, Plan, RuleId, RunReport, Step};
 
 pub struct Recorder {
     digest: Digest,
     /// The counters so far. [`Recorder::into_report`] fills in the rest.
-    report: Outcome,
+    report: RunReport,
     /// How often each kind of fault had an effect. A search of this short list mostly compares
     /// lengths, where a map would compare text.
     faults: Vec<(&'static str, u64)>,
@@ -59,7 +59,7 @@ impl Recorder {
     pub fn new(options: &RunOptions, usual_style: Style, checkers: Checkers) -> Self {
         Recorder {
             digest: Digest::default(),
-            report: Outcome::empty(Plan::default(), Verdict::Vacuous),
+            report: RunReport::empty(Plan::default(), Verdict::Vacuous),
             faults: Vec::new(),
             sometimes: Sometimes::new(),
             watermarks: Watermarks::default(),
@@ -402,7 +402,7 @@ impl Recorder {
 
     /// Ends the run. `resolved` is the plan with the run's choices filled in, for a replay. Without
     /// a violation, the verdict is `Vacuous` if no fault had an effect.
-    pub fn into_report(mut self, resolved: Plan, fs_ops: u64, simulated_us: u64) -> Outcome {
+    pub fn into_report(mut self, resolved: Plan, fs_ops: u64, simulated_us: u64) -> RunReport {
         let violation = self.own_violation.or(self.checkers.finish());
         if let Some(cause) = self.report.outside_fault_model {
             self.faults.extend([(UNNOTICED_LOSS, 1), (cause.name(), 1)]);
@@ -418,7 +418,7 @@ impl Recorder {
         }
         let is_single_store = resolved.is_for_a_store();
         let faults = self.faults.into_iter().collect();
-        Outcome {
+        RunReport {
             verdict,
             violation,
             digest: self.digest.value(),

@@ -9,10 +9,10 @@ use crate::execute::single;
 use crate::execute::watchdog::{self, RealIo, run_fresh};
 use crate::model::memory::{RunMemory, TraceSink};
 use crate::model::mutants::MutantInfo;
-use crate::model::outcome::Refusal;
 use crate::model::protocol::{self, Protocol};
-use crate::model::run_options::{Detail, RunOptions};
-use crate::model::{Outcome, Plan};
+use crate::model::report::Refusal;
+use crate::model::run::{Detail, RunOptions};
+use crate::model::{Plan, RunReport};
 
 /// Runs plans on one subject, with one seeded bug or none.
 #[derive(Debug, Clone)]
@@ -88,7 +88,7 @@ impl Runner {
     }
 
     /// Carries out a plan on a thread of its own. `options` says which bug is seeded.
-    pub fn run_with(&self, plan: &Plan, options: RunOptions) -> Outcome {
+    pub fn run_with(&self, plan: &Plan, options: RunOptions) -> RunReport {
         let runner = self.clone();
         let run =
             move |plan: &Plan, options: &RunOptions, _: &TraceSink| runner.run_here(plan, options);
@@ -103,7 +103,7 @@ impl Runner {
         plan: &Plan,
         options: RunOptions,
         mut on_text: impl FnMut(&str),
-    ) -> Outcome {
+    ) -> RunReport {
         let runner = self.clone();
         let run = move |plan: &Plan, options: &RunOptions, sink: &TraceSink| {
             runner.execute(plan, options, Some(sink))
@@ -121,12 +121,12 @@ impl Runner {
 
     /// The outcome of a run that has panicked or hung. External members run in processes of their own, so
     /// they can't be the cause.
-    fn given_up(&self, plan: &Plan, why: String) -> Outcome {
+    fn given_up(&self, plan: &Plan, why: String) -> RunReport {
         match self.subject {
             Subject::Protocol(_) => watchdog::failed(plan, why),
             Subject::External(_) => {
                 let why = format!("the simulation was given up: {why}");
-                Outcome::refused(plan.clone(), Refusal::of_setup(why, Vec::new()))
+                RunReport::refused(plan.clone(), Refusal::of_setup(why, Vec::new()))
             }
         }
     }
@@ -137,8 +137,8 @@ impl Runner {
         &self,
         plan: &Plan,
         options: RunOptions,
-        bounded: &Outcome,
-    ) -> Option<Outcome> {
+        bounded: &RunReport,
+    ) -> Option<RunReport> {
         let memory = self.memory.for_whole_trace();
         let trace = bounded.walkthrough.as_ref()?;
         (bounded.omitted_events() > 0 && trace.whole_bytes_min() <= memory.trace_bytes_max()).then(
@@ -153,16 +153,16 @@ impl Runner {
     }
 
     /// The run is reproducible only on a new thread, because std seeds its hash maps per thread.
-    pub fn run_here(&self, plan: &Plan, options: &RunOptions) -> Outcome {
+    pub fn run_here(&self, plan: &Plan, options: &RunOptions) -> RunReport {
         self.execute(plan, options, None)
     }
 
-    fn execute(&self, plan: &Plan, options: &RunOptions, sink: Option<&TraceSink>) -> Outcome {
+    fn execute(&self, plan: &Plan, options: &RunOptions, sink: Option<&TraceSink>) -> RunReport {
         match &self.subject {
             Subject::External(subject) => subject.run(self, plan, options, sink),
             Subject::Protocol(_) if plan.external != Default::default() => {
                 let why = "the section `programs` needs a cluster file".to_owned();
-                Outcome::refused(plan.clone(), Refusal::of_setup(why, Vec::new()))
+                RunReport::refused(plan.clone(), Refusal::of_setup(why, Vec::new()))
             }
             Subject::Protocol(protocol) if plan.is_for_a_store() && !protocol.is_foreign => {
                 single::run_store(plan, options)
@@ -182,11 +182,11 @@ impl Runner {
         }
     }
 
-    pub fn run(&self, plan: &Plan) -> Outcome {
+    pub fn run(&self, plan: &Plan) -> RunReport {
         self.run_with(plan, self.options())
     }
 
-    pub(crate) fn traced(&self, plan: &Plan, detail: Detail) -> Outcome {
+    pub(crate) fn traced(&self, plan: &Plan, detail: Detail) -> RunReport {
         self.run_with(plan, self.options().traced(detail))
     }
 }
@@ -203,7 +203,7 @@ mod tests {
     struct Panicking;
 
     impl ExternalSubject for Panicking {
-        fn run(&self, _: &Runner, _: &Plan, _: &RunOptions, _: Option<&TraceSink>) -> Outcome {
+        fn run(&self, _: &Runner, _: &Plan, _: &RunOptions, _: Option<&TraceSink>) -> RunReport {
             panic!("no machine")
         }
 
@@ -219,13 +219,13 @@ mod tests {
             runner.clone()
         }
 
-        fn explain(&self, _: &Runner, _: &Outcome) -> Option<Account> {
+        fn explain(&self, _: &Runner, _: &RunReport) -> Option<Account> {
             None
         }
 
         fn complete_document(
             &self,
-            _: &Outcome,
+            _: &RunReport,
             _: Option<&Story>,
             _: &mut Value,
             _: &mut Vec<Value>,

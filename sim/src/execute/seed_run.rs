@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::execute::Runner;
 use crate::execute::watchdog::CALL_MAX;
-use crate::model::Outcome;
+use crate::model::RunReport;
 use crate::model::fault_model::UnnoticedLoss;
 use crate::model::verdict::Verdict;
 
@@ -15,7 +15,7 @@ pub struct SeedRun {
     pub number: u64,
     pub scenario: &'static str,
     pub seed: u64,
-    pub report: Outcome,
+    pub report: RunReport,
     /// The runner that repeats it.
     pub runner: Runner,
     pub wall: Duration,
@@ -35,7 +35,7 @@ impl SeedRun {
         }
     }
 
-    /// See [`Outcome::outside_fault_model`]. A second run that differed takes precedence.
+    /// See [`RunReport::outside_fault_model`]. A second run that differed takes precedence.
     pub fn outside_fault_model(&self) -> Option<UnnoticedLoss> {
         let cause = self.report.outside_fault_model;
         cause.filter(|_| self.difference.is_none())
@@ -59,8 +59,8 @@ pub struct Difference {
 }
 
 /// The values in which two runs of a seed must agree.
-pub fn fingerprint(report: &Outcome) -> String {
-    let Outcome {
+pub fn fingerprint(report: &RunReport) -> String {
+    let RunReport {
         verdict,
         digest,
         events,

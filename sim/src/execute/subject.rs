@@ -10,9 +10,9 @@ use serde_json::Value;
 use super::Runner;
 use crate::model::memory::TraceSink;
 use crate::model::protocol::Protocol;
-use crate::model::run_options::RunOptions;
+use crate::model::run::RunOptions;
 use crate::model::story::{Account, Story};
-use crate::model::{Outcome, Plan};
+use crate::model::{Plan, RunReport};
 
 #[derive(Debug, Clone)]
 pub(crate) enum Subject {
@@ -23,8 +23,7 @@ pub(crate) enum Subject {
 
 /// Members that another crate implements, on a [`World`](super::world::World) of their own. They run
 /// outside of this process, so a panic or a hang of their run is no verdict on them.
-///
-/// The bounds are those of the released types that hold a runner.
+
 pub trait ExternalSubject: Any + Debug + Send + Sync + RefUnwindSafe {
     /// Carries out the plan on this thread. With a sink, the trace keeps only its latest events.
     fn run(
@@ -33,18 +32,18 @@ pub trait ExternalSubject: Any + Debug + Send + Sync + RefUnwindSafe {
         plan: &Plan,
         options: &RunOptions,
         sink: Option<&TraceSink>,
-    ) -> Outcome;
+    ) -> RunReport;
     fn budgets(&self) -> &'static Budgets;
     /// Whether a campaign repeats its run with this number to check for determinism.
     fn is_sample(&self, number: u64) -> bool;
     /// The runner that repeats a failed run of `runner`.
     fn repeating_failure(&self, runner: &Runner) -> Runner;
     /// `None` if the run has not failed, or has no trace.
-    fn explain(&self, runner: &Runner, failed: &Outcome) -> Option<Account>;
+    fn explain(&self, runner: &Runner, failed: &RunReport) -> Option<Account>;
     /// Adds to the two parts of the document that `docs/internals/events.md` describes.
     fn complete_document(
         &self,
-        outcome: &Outcome,
+        outcome: &RunReport,
         story: Option<&Story>,
         run: &mut Value,
         events: &mut Vec<Value>,
@@ -79,7 +78,7 @@ pub enum Strategies {
 }
 
 /// The smaller plans that follow from a failed run.
-pub type CoarseWay = fn(&Outcome) -> Vec<Plan>;
+pub type CoarseWay = fn(&RunReport) -> Vec<Plan>;
 
 /// A run of a protocol takes milliseconds.
 const OF_PROTOCOLS: Budgets = Budgets {

@@ -14,10 +14,10 @@ use afterimage_engine::NodeId;
 use crate::execute::abort;
 use crate::execute::ambient::Ambient;
 use crate::model::memory::TraceSink;
-use crate::model::outcome::Refusal;
-use crate::model::run_options::RunOptions;
+use crate::model::report::Refusal;
+use crate::model::run::RunOptions;
 use crate::model::verdict::{Invariant, Verdict};
-use crate::model::{Finding, Outcome, Plan};
+use crate::model::{Finding, Plan, RunReport};
 use crate::panics;
 
 /// A run that makes no progress for this long in real time must be in an endless loop.
@@ -58,7 +58,7 @@ pub(crate) enum RealIo {
 enum FromRun {
     /// See [`TraceSink`].
     Text(usize, String),
-    Ended(Box<Result<Outcome, String>>),
+    Ended(Box<Result<RunReport, String>>),
 }
 
 /// What the watching thread has seen. It counts its timeouts instead of reading a clock, so that a
@@ -169,23 +169,23 @@ impl Calls {
 /// Carries out `plan` on a thread of its own. std draws the keys of its hash maps once per thread,
 /// so on a used thread a run would depend on the runs before it. The error says why the run was given up.
 pub(crate) fn run_fresh(
-    run: impl FnOnce(&Plan, &RunOptions, &TraceSink) -> Outcome + Send + 'static,
+    run: impl FnOnce(&Plan, &RunOptions, &TraceSink) -> RunReport + Send + 'static,
     plan: &Plan,
     options: RunOptions,
     real_io: RealIo,
     on_text: &mut dyn FnMut(&str),
-) -> Result<Outcome, String> {
+) -> Result<RunReport, String> {
     run_within(CALL_MAX, run, plan, options, real_io, on_text)
 }
 
 fn run_within(
     call_max: Duration,
-    run: impl FnOnce(&Plan, &RunOptions, &TraceSink) -> Outcome + Send + 'static,
+    run: impl FnOnce(&Plan, &RunOptions, &TraceSink) -> RunReport + Send + 'static,
     plan: &Plan,
     options: RunOptions,
     real_io: RealIo,
     on_text: &mut dyn FnMut(&str),
-) -> Result<Outcome, String> {
+) -> Result<RunReport, String> {
     // Here, so that the wait for another run does not look like a hang.
     let _run = afterimage_disk::__private::begin_run(|| plan.seed);
     let (sender, receiver) = mpsc::sync_channel(1);
@@ -210,7 +210,7 @@ fn run_within(
                     "{error}. Use `start.host.fs`, or `afterimage_libc::mount` for `std::fs` and C \
                      libraries. If the members keep no data in real files, set `Member::ALLOWS_REAL_IO`"
                 );
-                Ok(Outcome::refused(own_plan.clone(), Refusal::of_setup(why, Vec::new())))
+                Ok(RunReport::refused(own_plan.clone(), Refusal::of_setup(why, Vec::new())))
             }),
         };
         let _ = sender.send(FromRun::Ended(Box::new(result)));
@@ -248,11 +248,11 @@ fn run_within(
 }
 
 /// The report for a run that panicked or hung.
-pub(crate) fn failed(plan: &Plan, detail: String) -> Outcome {
+pub(crate) fn failed(plan: &Plan, detail: String) -> RunReport {
     let violation = Finding::new(Invariant::NoPanic, detail);
-    Outcome {
+    RunReport {
         violation: Some(violation),
-        ..Outcome::empty(plan.clone(), Verdict::Fail(Invariant::NoPanic))
+        ..RunReport::empty(plan.clone(), Verdict::Fail(Invariant::NoPanic))
     }
 }
 
@@ -294,14 +294,14 @@ mod tests {
     #[test]
     #[cfg(target_os = "linux")]
     fn the_wait_is_that_of_the_thread_that_carries_out_the_run() {
-        fn looks_at_itself(plan: &Plan, _: &RunOptions, _: &TraceSink) -> Outcome {
+        fn looks_at_itself(plan: &Plan, _: &RunOptions, _: &TraceSink) -> RunReport {
             let own = Path::new("/proc/thread-self").canonicalize().unwrap();
             CALLS.with_borrow(|calls| {
                 assert_eq!(calls.thread.get(), Some(&own));
                 let has_file = own.join("schedstat").exists();
                 assert_eq!(calls.waited_for_processor().is_some(), has_file);
             });
-            Outcome::empty(plan.clone(), Verdict::Pass)
+            RunReport::empty(plan.clone(), Verdict::Pass)
         }
         let plan = "plan 1\nscenario raft-3".parse().expect("a plan");
         for real_io in [RealIo::Allowed, RealIo::Refused] {
@@ -335,8 +335,8 @@ mod tests {
 
     #[test]
     fn a_call_that_never_returns_is_named() {
-        fn hangs(_: &Plan, _: &RunOptions, _: &TraceSink) -> Outcome {
-            let (_sender, receiver) = mpsc::channel::<Outcome>();
+        fn hangs(_: &Plan, _: &RunOptions, _: &TraceSink) -> RunReport {
+            let (_sender, receiver) = mpsc::channel::<RunReport>();
             watched(NodeId(2), Function::Handle, || receiver.recv().unwrap())
         }
         let plan = "plan 1\nscenario raft-3".parse().expect("a plan");

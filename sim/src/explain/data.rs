@@ -12,7 +12,7 @@ use super::passing_run::PassingRun;
 use super::spans::spans;
 use super::story::{Note, Story};
 use crate::disk::{OpOutcome, OpRecord};
-use crate::model::Outcome;
+use crate::model::RunReport;
 use crate::model::idle_steps::idle_steps;
 use crate::model::kv::{Operation, answered_value};
 use crate::model::member::{Claim, Sent};
@@ -28,7 +28,7 @@ impl Walkthrough {
     /// run that passes, `replay` the command that repeats this run, and `planted` the planted bug.
     pub(crate) fn document(
         &self,
-        report: &Outcome,
+        report: &RunReport,
         story: Option<&Story>,
         beside: Option<&PassingRun>,
         replay: &str,

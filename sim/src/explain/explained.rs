@@ -6,17 +6,18 @@ use serde_json::Value;
 
 use super::page;
 use crate::execute::Runner;
-use crate::explain::{PassingRun, Tone};
-use crate::model::run_options::{Detail, RunOptions, Safeguard};
+use crate::explain::PassingRun;
+use crate::model::run::{Detail, RunOptions, Safeguard};
 use crate::model::story::Account;
 use crate::model::verdict::Verdict;
+use crate::model::walkthrough::Tone;
 use crate::model::walkthrough::window::EVENT_BYTES;
-use crate::model::{Outcome, Plan};
+use crate::model::{Plan, RunReport};
 
 /// A run with its trace and, if it failed, the explanation.
 #[derive(Debug, Clone)]
 pub struct Explained {
-    pub report: Outcome,
+    pub report: RunReport,
     /// The command that repeats the run.
     pub replay: String,
     /// `None` if the run did not fail.
@@ -50,14 +51,14 @@ impl Runner {
 
     /// The same for a run that has failed without a trace. If that run was long, all its events are
     /// collected at once: a run of external members that waits out a livelock takes minutes.
-    pub fn explain_again(&self, failed: &Outcome, replay: String) -> Explained {
+    pub fn explain_again(&self, failed: &RunReport, replay: String) -> Explained {
         let mut runner = self.clone();
         runner.memory = self.memory.for_trace_of(failed.events * EVENT_BYTES);
         runner.explain(&failed.resolved, replay)
     }
 
     /// `report` must include the trace.
-    pub fn explain_report(&self, report: Outcome, replay: String) -> Explained {
+    pub fn explain_report(&self, report: RunReport, replay: String) -> Explained {
         let (account, hint) = match self.external() {
             Some(subject) => (subject.explain(self, &report), None),
             None => self.account_of(&report).unzip(),
@@ -72,9 +73,9 @@ impl Runner {
     }
 
     /// Explains the failure of a protocol. If a rerun proves a common mistake, there is a hint too.
-    fn account_of(&self, report: &Outcome) -> Option<(Account, Option<&'static str>)> {
+    fn account_of(&self, report: &RunReport) -> Option<(Account, Option<&'static str>)> {
         let walkthrough = report.walkthrough.as_ref()?;
-        let mut story = walkthrough.story_of(report)?;
+        let mut story = walkthrough.story(report)?;
         let (mut hint, mut source_lines) = (None, Vec::new());
         let mut suspects = walkthrough.suspects(report, &story).into_iter();
         if let Some(cause) = suspects.find(|it| self.depends_on(report, it.safeguard)) {
@@ -94,7 +95,7 @@ impl Runner {
     }
 
     /// Whether the failure needs the hazard that `safeguard` removes.
-    fn depends_on(&self, failed: &Outcome, safeguard: Safeguard) -> bool {
+    fn depends_on(&self, failed: &RunReport, safeguard: Safeguard) -> bool {
         let mut plan = failed.resolved.clone();
         // If it needs a write that is only partly lost, the mistake may be in the recovery.
         if safeguard == Safeguard::NothingLost

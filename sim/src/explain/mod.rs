@@ -10,12 +10,14 @@ mod spans;
 pub(crate) mod story;
 
 pub use self::explained::Explained;
-use crate::model::Outcome;
+use crate::model::RunReport;
+use crate::model::story::Story;
 use crate::model::trace::TraceEvent;
-pub use crate::model::walkthrough::events::{About, TraceLine, Walkthrough};
+use crate::model::walkthrough::events::{TraceLine, Walkthrough};
+pub use fate::Fate;
 pub use passing_run::PassingRun;
 pub(crate) use story::{FactGroup, Suspect};
-pub use story::{Note, Story, Tone};
+pub use story::{capital, losses, power_cut, step_notes};
 
 /// The event that has broken a rule, or else the last one.
 pub fn failed_event(trace: &Walkthrough) -> Option<usize> {
@@ -25,20 +27,19 @@ pub fn failed_event(trace: &Walkthrough) -> Option<usize> {
 
 impl Walkthrough {
     /// The events that explain the failure of this run; `None` if it did not fail.
-    pub(crate) fn story_of(&self, report: &Outcome) -> Option<Story> {
+    pub fn story(&self, report: &RunReport) -> Option<Story> {
         let violation = report.violation.as_ref()?;
         let end = failed_event(self)?;
         Some(story::tell(self, end, violation, &report.resolved))
     }
 
     /// What is shown in place of a cause. Members that report no decisions have only their story.
-    pub(crate) fn facts(&self, report: &Outcome, story: &Story) -> Vec<FactGroup> {
+    pub(crate) fn facts(&self, report: &RunReport, story: &Story) -> Vec<FactGroup> {
         let is_decision = |line: &TraceLine| matches!(line.record.event, TraceEvent::Engine(_));
         let is_opaque = self.is_foreign && !self.events.iter().any(is_decision);
-        // The library's caller can pass the story of another run.
-        let is_of_this_run = story.end < self.events.len();
+
         match &report.violation {
-            Some(violation) if is_of_this_run && !is_opaque && !story.marks_a_cause() => {
+            Some(violation) if !is_opaque && !story.marks_a_cause() => {
                 story::facts(self, story, violation, &report.resolved)
             }
             _ => Vec::new(),
@@ -46,7 +47,7 @@ impl Walkthrough {
     }
 
     /// The mistakes of a user's protocol that the records show, if `story` names no cause yet.
-    pub(crate) fn suspects(&self, report: &Outcome, story: &Story) -> Vec<Suspect> {
+    pub(crate) fn suspects(&self, report: &RunReport, story: &Story) -> Vec<Suspect> {
         if !self.is_foreign || story.marks_a_cause() || self.omitted > 0 {
             return Vec::new();
         }

@@ -5,10 +5,10 @@ use serde_json::{Value, json};
 
 use crate::execute::Runner;
 use crate::model::mutants::MutantInfo;
-use crate::model::run_options::{Detail, RunOptions};
+use crate::model::run::{Detail, RunOptions};
 use crate::model::trace::TraceEvent;
 use crate::model::walkthrough::events::{TraceLine, Walkthrough};
-use crate::model::{Outcome, Plan};
+use crate::model::{Plan, RunReport};
 
 /// A plan with more steps was probably not shrunk, so leaving one out explains little.
 const STEPS_MAX: usize = 8;
@@ -31,7 +31,7 @@ impl PassingRun {
     /// Returns the passing run that diverges last. `None` if none passes, or with too many steps.
     pub(crate) fn nearest_by(
         runner: &Runner,
-        failed: &Outcome,
+        failed: &RunReport,
         mutant: Option<&'static MutantInfo>,
     ) -> Option<PassingRun> {
         let failing = failed.walkthrough.as_ref().filter(|it| it.omitted == 0)?;

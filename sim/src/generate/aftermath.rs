@@ -74,10 +74,10 @@ fn full_disk(it: &mut DenseStriker, node: NodeId, at_ms: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::compat::modules::run::{Detail, RunOptions};
     use crate::execute::Runner;
     use crate::generate::Vocabulary;
     use crate::generate::openings::Opening;
+    use crate::model::run::{Detail, RunOptions};
     use crate::rng::SimRng;
 
     const RUNS: usize = 12;

@@ -28,7 +28,7 @@ mod partitions;
 mod protocol;
 mod repair;
 mod rivals;
-pub(crate) mod script;
+pub mod script;
 mod serving;
 mod settings;
 mod small_disks;
@@ -39,10 +39,11 @@ mod swarm;
 mod workload;
 
 pub(crate) use self::dense::{DENSE, Vocabulary};
+pub use self::fault_class::FaultClass;
 use self::generator::Focus;
 use self::kind::Kind;
-pub use self::protocol::Fault;
-pub(crate) use self::protocol::{add_lasting_faults, generate_with};
+pub(crate) use self::protocol::add_lasting_faults;
+pub use self::protocol::{Fault, generate_with};
 use self::settings::{
     draw_cluster, draw_disk, draw_net, draw_node, draw_workload, with_store_options,
 };
@@ -86,11 +87,7 @@ fn known_names() -> String {
 ///
 /// `unbounded`: any number of disks may go bad, and the cluster need not converge at the end. This
 /// tests safety alone. It changes only the drawn plans for clusters of the engine.
-pub(crate) fn plan_of_seed(
-    scenario: &str,
-    seed: u64,
-    unbounded: bool,
-) -> Result<Plan, UnknownScenario> {
+pub fn plan_of_seed(scenario: &str, seed: u64, unbounded: bool) -> Result<Plan, UnknownScenario> {
     let unknown = || UnknownScenario {
         name: scenario.to_string(),
     };
@@ -111,7 +108,7 @@ pub(crate) fn plan_of_seed(
     if let Some(workload) = NamedPlan::workload(scenario) {
         return Ok(workload::draw(workload, seed));
     }
-    if let Some(mut story) = NamedPlan::story(scenario).map(NamedPlan::parse) {
+    if let Some(mut story) = NamedPlan::story(scenario).map(NamedPlan::plan) {
         story.seed = seed;
         return Ok(story);
     }

@@ -460,9 +460,9 @@ impl DenseStriker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::compat::modules::run::{Detail, RunOptions};
     use crate::execute::Runner;
     use crate::generate::Vocabulary;
+    use crate::model::run::{Detail, RunOptions};
     use crate::rng::SimRng;
 
     const RUNS: usize = 12;

@@ -89,7 +89,7 @@ impl Fault {
 }
 
 /// The plan of `seed`, without any faults but the `chosen` ones.
-pub(crate) fn generate_with(
+pub fn generate_with(
     protocol: &str,
     has_leader: bool,
     members: u32,

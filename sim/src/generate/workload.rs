@@ -14,7 +14,7 @@ const OPERATIONS_MAX: u64 = 12;
 /// recovery from another.
 pub(super) fn draw(workload: &NamedPlan, seed: u64) -> Plan {
     let mut rng = SimRng::new(seed, "plan/crashes");
-    let workload = workload.parse();
+    let workload = workload.plan();
     let mut ops: Vec<StoreOp> = workload.store_ops().cloned().collect();
     for _ in 0..rng.between(1, 3) {
         let step_index = rng.below(ops.len() as u64 + 1) as usize;

@@ -13,7 +13,7 @@ use crate::disk::{FaultKind, OpKind, OpOutcome, OpRecord, Pattern};
 use crate::model::plan::{Loss, NODE, StoreOp};
 use crate::model::trace::{Record, TraceEvent};
 use crate::model::verdict::Verdict;
-use crate::model::{Action, Outcome, Plan, Step, Target};
+use crate::model::{Action, Plan, RunReport, Step, Target};
 
 /// A step that had no effect on a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -86,7 +86,7 @@ impl fmt::Display for IdleStep {
 }
 
 /// The idle steps of a traced run. A run that fails ends early, so none is named for it.
-pub fn idle_steps(report: &Outcome) -> Vec<IdleStep> {
+pub fn idle_steps(report: &RunReport) -> Vec<IdleStep> {
     let (Some(walkthrough), None, None) = (&report.walkthrough, &report.violation, &report.refusal)
     else {
         return Vec::new();
@@ -117,7 +117,7 @@ pub fn is_hand_written(text: &str) -> bool {
 }
 
 /// Makes the pass of a traced run vacuous if a step was idle that should not be.
-pub fn require_effects(report: &mut Outcome) {
+pub fn require_effects(report: &mut RunReport) {
     if report.verdict == Verdict::Pass && idle_steps(report).iter().any(|idle| !idle.may_be_idle) {
         report.verdict = Verdict::Vacuous;
     }

@@ -97,7 +97,6 @@ pub(crate) fn answered_value(reply: &Reply) -> (Option<u64>, Option<u64>) {
 
 /// The request for an operation. A put carries `padding` bytes derived from its value, so that the
 /// bytes of one write can't be mistaken for those of another.
-#[doc(hidden)]
 pub fn encode(operation: &Operation, padding: usize) -> (RequestKind, Vec<u8>) {
     match *operation {
         Operation::Put { key, value } => {
@@ -120,7 +119,6 @@ pub fn encode(operation: &Operation, padding: usize) -> (RequestKind, Vec<u8>) {
 }
 
 /// The operation of a request. `None` if these are not the bytes of a request.
-#[doc(hidden)]
 pub fn decode(kind: RequestKind, body: &[u8]) -> Option<Operation> {
     let (key, rest) = body.split_first_chunk()?;
     let key = u32::from_le_bytes(*key);

@@ -66,7 +66,17 @@ impl Protocol {
 /// The protocol that this program tests instead of the engine.
 pub(crate) static CUSTOM: OnceLock<Protocol> = OnceLock::new();
 
-/// The protocol that `run::set_protocol` has set; `None`: the engine is tested.
+/// Makes this program test the members of another protocol instead of the engine.
+///
+/// # Panics
+///
+/// If it is called twice.
+pub fn set_protocol<M: Member>() {
+    let is_first = CUSTOM.set(*Protocol::of::<M>()).is_ok();
+    assert!(is_first, "a program is about one protocol");
+}
+
+/// The protocol that `set_protocol` has set; `None`: the engine is tested.
 pub(crate) fn custom() -> Option<&'static Protocol> {
     CUSTOM.get()
 }

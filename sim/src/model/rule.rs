@@ -192,14 +192,6 @@ impl RuleId {
     pub(crate) fn is_availability(self) -> bool {
         self.shows() == Shows::Availability
     }
-
-    /// Whether the plan or the protocol states the rule, and no checker of records.
-    pub(crate) fn breaks_expectation(self) -> bool {
-        matches!(
-            self,
-            RuleId::StoreObeys | RuleId::StoreReads | RuleId::Own(_)
-        )
-    }
 }
 
 impl From<Invariant> for RuleId {

@@ -5,8 +5,7 @@ use std::str::FromStr;
 
 use afterimage_engine::NodeId;
 
-pub use crate::compat::report::Violation;
-use crate::model::RuleId;
+pub use crate::model::rule::RuleId;
 use crate::model::trace::names::EntryName;
 
 // An entry is `Variant = "name" "promise"`. Its doc comment is printed too, by `about`.

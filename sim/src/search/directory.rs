@@ -18,7 +18,7 @@ use crate::generate::Vocabulary;
 use crate::model::plan::Heal;
 use crate::model::user_files::atomic::{Replacement, prepare_dir, sync_dir};
 use crate::model::user_files::{FileError, plans};
-use crate::model::{Plan, StoredPlan};
+use crate::model::{Plan, SeedFile};
 
 /// With the version, the first line of each file that a search writes.
 const HEADER: &str = "# corpus ";
@@ -97,7 +97,7 @@ impl Directory {
             );
             return Err(FileError::new(path, why));
         }
-        let file = text.parse::<StoredPlan>();
+        let file = text.parse::<SeedFile>();
         let mut plan = file.map_err(|why| FileError::new(path, why))?.plan;
         if plan.scenario != self.scenario {
             let why = format!(

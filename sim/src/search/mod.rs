@@ -71,7 +71,7 @@ struct Learner {
 
 /// How far a search has come. The JSON report of a campaign has these names.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-pub struct Progress {
+pub struct SearchProgress {
     pub runs: u64,
     /// The runs of stored plans.
     pub replayed: u64,
@@ -85,7 +85,7 @@ pub struct Progress {
     pub plans: u64,
 }
 
-impl Progress {
+impl SearchProgress {
     /// How much of the corpus was run, if there is one.
     pub fn of_corpus(&self) -> Option<String> {
         let stored = plural(self.replayed + self.not_replayed, "stored plan");
@@ -100,7 +100,7 @@ impl Progress {
     }
 }
 
-impl fmt::Display for Progress {
+impl fmt::Display for SearchProgress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.runs == 0 {
             return write!(f, "the campaign ended before its first run");
@@ -169,7 +169,7 @@ impl Search {
             return;
         }
         let mut learner = self.learner();
-        let plans = STORIES.iter().map(NamedPlan::parse).chain(regressions);
+        let plans = STORIES.iter().map(NamedPlan::plan).chain(regressions);
         let mut starts = Vec::from_iter(plans.filter_map(starts::adopted));
         SimRng::new(learner.seed, "search/starts").shuffle(&mut starts);
         learner.starts = starts.into();
@@ -207,11 +207,11 @@ impl Search {
         learner.dir.as_ref().map_or(Ok(()), write)
     }
 
-    pub fn progress(&self) -> Progress {
+    pub fn progress(&self) -> SearchProgress {
         let learner = self.learner();
         let (runs, corpus) = (learner.runs, &learner.corpus);
         let new_runs = runs - learner.replayed;
-        Progress {
+        SearchProgress {
             runs,
             replayed: learner.replayed,
             not_replayed: (learner.to_replay.len() + learner.roles.len()) as u64,

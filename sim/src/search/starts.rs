@@ -77,13 +77,13 @@ mod tests {
     #[test]
     fn each_scripted_scenario_of_a_cluster_is_a_start_that_can_be_stored() {
         for story in STORIES {
-            let start = adopted(story.parse()).expect(story.name);
+            let start = adopted(story.plan()).expect(story.name);
             let plan = varied(&start, SimRng::new(1, "test"));
             assert!(!plan.node.plain);
             assert!(plan.steps.is_sorted_by_key(|step| step.at_ms), "{plan}");
             assert_eq!(plan.to_string().parse(), Ok(plan));
         }
-        assert_eq!(adopted(WORKLOADS[0].parse()), None);
+        assert_eq!(adopted(WORKLOADS[0].plan()), None);
     }
 
     #[test]
@@ -99,7 +99,7 @@ mod tests {
     #[test]
     fn a_start_has_the_usual_time_to_converge_or_its_own_longer_one() {
         for (own_ms, adopted_ms) in [(1000, 10_000), (30_000, 30_000)] {
-            let mut plan = STORIES[0].parse();
+            let mut plan = STORIES[0].plan();
             plan.cluster.converge_ms = own_ms;
             assert_eq!(adopted(plan).unwrap().cluster.converge_ms, adopted_ms);
         }

@@ -4,10 +4,10 @@
 use super::candidate::{edited, lower_values};
 use crate::disk::CrashPoint;
 use crate::model::plan::StoreOp;
-use crate::model::{Action, Outcome, Plan};
+use crate::model::{Action, Plan, RunReport};
 
 /// Candidates in which one detail of one step is lower. A flag is a quantity, too: 1 if it is set.
-pub(super) fn lower(failed: &Outcome) -> Vec<Plan> {
+pub(super) fn lower(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
     let mut candidates = Vec::new();
     for (position, step) in plan.steps.iter().enumerate() {

@@ -1,11 +1,11 @@
 //! Simplifies a failing plan by letting fewer unsynced changes survive its power cuts. A step's
 //! `keep` lists the survivors (their *fates*). `reduce.rs` tries whether the candidates still fail.
 
-use crate::model::{Action, Outcome, Plan};
+use crate::model::{Action, Plan, RunReport};
 
 /// For each power cut, candidates that remove from `keep` everything, then each half, each quarter,
 /// and so on down to each unit (the smallest change that a power cut can keep or lose).
-pub(super) fn fewer_kept(failed: &Outcome) -> Vec<Plan> {
+pub(super) fn fewer_kept(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
     let mut candidates = Vec::new();
     for (position, step) in plan.steps.iter().enumerate() {

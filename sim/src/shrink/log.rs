@@ -9,10 +9,10 @@ use afterimage_engine::{Index, Term};
 
 use super::candidate::lower_values;
 use crate::model::plan::{StoreEntry, StoreOp};
-use crate::model::{Action, Outcome, Plan, Step};
+use crate::model::{Action, Plan, RunReport, Step};
 
 /// Candidates without one append or install, with two appends joined, and without one entry.
-pub(super) fn shorter(failed: &Outcome) -> Vec<Plan> {
+pub(super) fn shorter(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
     let mut candidates = Vec::new();
     for position in (0..plan.steps.len()).rev() {
@@ -29,7 +29,7 @@ pub(super) fn shorter(failed: &Outcome) -> Vec<Plan> {
 }
 
 /// Candidates with lower terms, with lower indexes from one step on, and with less data.
-pub(super) fn lower(failed: &Outcome) -> Vec<Plan> {
+pub(super) fn lower(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
     let mut candidates = vec![with_ranked_terms(plan)];
     for (position, step) in plan.steps.iter().enumerate() {

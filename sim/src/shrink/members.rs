@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 
 use afterimage_engine::NodeId;
 
-use crate::model::{Action, Outcome, Plan, Side, Step, Target};
+use crate::model::{Action, Plan, RunReport, Side, Step, Target};
 
 /// The candidate plans, in order: only the member that the steps name most often, only the top two,
 /// and so on; then all but one member; then all but one spare.
-pub(super) fn fewer(failed: &Outcome) -> Vec<Plan> {
+pub(super) fn fewer(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
     if plan.is_for_a_store() {
         return Vec::new();

@@ -24,7 +24,8 @@ mod time;
 #[cfg(test)]
 mod tests;
 
-pub use crate::compat::shrink::{Shrunk, Tried, shrink};
+pub use self::candidate::edited;
+pub use self::reduce::{Shrunk, Tried, shrink};
 
 /// Why the search ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,13 +7,13 @@ use super::size::Size;
 use super::{StopReason, details, fates, log, members, settings, steps, time};
 use crate::execute::Strategies;
 use crate::model::plan::NodeSetup;
-use crate::model::{Outcome, Plan};
+use crate::model::{Plan, RunReport};
 
 /// The result of running candidates one after the other.
 #[derive(Debug)]
 pub enum Tried {
     /// The candidate at this index is the first that still fails.
-    Failed { at: usize, report: Box<Outcome> },
+    Failed { at: usize, report: Box<RunReport> },
     /// No candidate fails.
     Passed,
     /// The user stopped the search.
@@ -24,7 +24,7 @@ pub enum Tried {
 #[derive(Debug)]
 pub struct Shrunk {
     /// The run of the smallest plan. `report.resolved` is that plan, with all choices filled in.
-    pub report: Outcome,
+    pub report: RunReport,
     /// The number of candidates that were run.
     pub tried: u64,
     pub end: StopReason,
@@ -35,7 +35,7 @@ pub struct Shrunk {
 /// `run` must run the candidates in the given order, up to the first that fails in the same way. It
 /// may run several in parallel, as long as it returns what a sequential run would.
 pub fn shrink(
-    failed: Outcome,
+    failed: RunReport,
     strategies: Strategies,
     budget: u64,
     run: &mut dyn FnMut(&[Plan]) -> Tried,
@@ -64,10 +64,10 @@ pub fn shrink(
 /// index: the candidates before that have just been tried.
 #[derive(Clone, Copy)]
 enum Way {
-    Each(fn(&Outcome) -> Vec<Plan>),
+    Each(fn(&RunReport) -> Vec<Plan>),
     /// The second argument is the number of steps to leave out at once: first all, then half of
     /// them, down to one.
-    Chunks(fn(&Outcome, usize) -> Vec<Plan>),
+    Chunks(fn(&RunReport, usize) -> Vec<Plan>),
 }
 
 /// The ways, starting with those that remove the most.
@@ -100,7 +100,7 @@ const FIRST_BATCH_LEN: usize = 8;
 
 struct Search<'a> {
     /// The smallest failure so far.
-    report: Outcome,
+    report: RunReport,
     /// The texts of candidates that passed or turned out no smaller, so that none is run twice.
     rejected: BTreeSet<String>,
     tried: u64,
@@ -149,7 +149,7 @@ impl Search<'_> {
     /// Goes through the candidates once, and takes each that still fails.
     fn sweep(
         &mut self,
-        candidates: impl Fn(&Outcome) -> Vec<Plan>,
+        candidates: impl Fn(&RunReport) -> Vec<Plan>,
     ) -> ControlFlow<StopReason, bool> {
         let (mut from, mut smaller) = (0, false);
         while let Some(index) = self.replace_plan(&candidates(&self.report), from)? {

@@ -2,11 +2,11 @@
 //! returns simpler *candidates* for the plan of a failed run, which the shrinker then runs.
 
 use super::candidate::{edited, lower_values};
-use crate::model::{Outcome, Plan};
+use crate::model::{Plan, RunReport};
 
 /// Candidates that reset all settings, then one section, then one setting. Other strategies lower
 /// the `COUNTED` ones, such as `nodes`. The disk's profile stays: the user chose that filesystem.
-pub(super) fn default_settings(failed: &Outcome) -> Vec<Plan> {
+pub(super) fn default_settings(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
     let mut except = super::size::COUNTED.to_vec();
     except.push("profile");
@@ -20,7 +20,7 @@ pub(super) fn default_settings(failed: &Outcome) -> Vec<Plan> {
 }
 
 /// Candidates with no clients, half of them, and one fewer; then the same for the readers.
-pub(super) fn fewer_clients(failed: &Outcome) -> Vec<Plan> {
+pub(super) fn fewer_clients(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
     let (clients, readers) = (plan.workload.clients, plan.workload.readers);
     let mut candidates = Vec::new();

@@ -3,12 +3,11 @@
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::execute::Runner;
-use crate::execute::pool;
+use crate::execute::{Runner, pool};
 use crate::model::mutants::MutantInfo;
-use crate::model::run_options::RunOptions;
+use crate::model::run::RunOptions;
 use crate::model::verdict::Verdict;
-use crate::model::{Outcome, Plan, RuleId};
+use crate::model::{Plan, RuleId, RunReport};
 use crate::shrink::reduce::{Shrunk, Tried, shrink};
 
 impl Runner {
@@ -16,9 +15,9 @@ impl Runner {
     /// as `smallest` demands. Call this before that.
     pub fn simplest(
         &self,
-        failed: Outcome,
+        failed: RunReport,
         others: &[(Option<&'static MutantInfo>, Verdict)],
-    ) -> Outcome {
+    ) -> RunReport {
         let (goal, mut failed) = (kind_of_failure(&failed), failed);
         while let Some(simpler) = failed.resolved.node.simpler().into_iter().find_map(|node| {
             let plan = Plan {
@@ -37,7 +36,7 @@ impl Runner {
         candidate: &Plan,
         goal: (Verdict, Option<RuleId>),
         others: &[(Option<&'static MutantInfo>, Verdict)],
-    ) -> Option<Outcome> {
+    ) -> Option<RunReport> {
         let report = self.run(candidate);
         let as_expected = |(mutant, verdict): &(_, Verdict)| {
             let options = RunOptions::with_mutant(*mutant);
@@ -51,7 +50,7 @@ impl Runner {
     /// called after each candidate, with the lowest step count so far.
     pub fn smallest(
         &self,
-        failed: Outcome,
+        failed: RunReport,
         others: &[(Option<&'static MutantInfo>, Verdict)],
         budget: u64,
         mut on_progress: impl FnMut(usize),
@@ -97,6 +96,6 @@ impl Runner {
     }
 }
 
-fn kind_of_failure(report: &Outcome) -> (Verdict, Option<RuleId>) {
+fn kind_of_failure(report: &RunReport) -> (Verdict, Option<RuleId>) {
     (report.verdict, report.rule())
 }

@@ -2,11 +2,11 @@
 //! *candidates*, and continues with the first that breaks the same invariant.
 
 use crate::model::plan::StoreOp;
-use crate::model::{Action, Outcome, Plan};
+use crate::model::{Action, Plan, RunReport};
 
 /// Splits the steps into chunks of this size, and makes one candidate without each chunk. It begins
 /// with the last chunk, because later steps depend on earlier ones.
-pub(super) fn fewer(failed: &Outcome, chunk: usize) -> Vec<Plan> {
+pub(super) fn fewer(failed: &RunReport, chunk: usize) -> Vec<Plan> {
     let plan = &failed.resolved;
     let mut candidates = Vec::new();
     for end in (1..=plan.steps.len()).rev().step_by(chunk) {
@@ -19,7 +19,7 @@ pub(super) fn fewer(failed: &Outcome, chunk: usize) -> Vec<Plan> {
 
 /// A run writes the name of the damaged segment into its plan, and with fewer steps no segment has that
 /// name. So these candidates let the next run choose again.
-pub(super) fn fewer_with_any_segment(failed: &Outcome, chunk: usize) -> Vec<Plan> {
+pub(super) fn fewer_with_any_segment(failed: &RunReport, chunk: usize) -> Vec<Plan> {
     let mut candidates = fewer(failed, chunk);
     if chunk == 1 {
         candidates.extend(super::log::shorter(failed));
@@ -43,7 +43,7 @@ pub(super) fn fewer_with_any_segment(failed: &Outcome, chunk: usize) -> Vec<Plan
 ///
 /// Removing a step shifts the timing of later events. So the candidates get more time, and each is
 /// also tried without its lists of the changes that survive each power cut.
-pub(super) fn ranges_and_pairs(failed: &Outcome) -> Vec<Plan> {
+pub(super) fn ranges_and_pairs(failed: &RunReport) -> Vec<Plan> {
     let plan = super::time::with_slack(failed);
     let n = plan.steps.len();
     let mut candidates = Vec::new();

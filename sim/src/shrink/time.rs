@@ -2,7 +2,7 @@
 //! (`duration_ms`). `failed.simulated_us` is the time of the violation. Store plans have no times.
 
 use super::candidate::edited;
-use crate::model::{Outcome, Plan};
+use crate::model::{Plan, RunReport};
 
 /// When a step is removed, the same failure may come later. `with_slack` leaves time for that.
 const SLACK_FACTOR: u64 = 2;
@@ -12,7 +12,7 @@ const GAP_MS_MIN: u64 = 20;
 
 /// Two candidates without the steps that were due after the violation, and so never ran. The first
 /// also has a shorter fault phase.
-pub(super) fn without_unreached_steps(failed: &Outcome) -> Vec<Plan> {
+pub(super) fn without_unreached_steps(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
     if plan.is_for_a_store() {
         return Vec::new();
@@ -29,7 +29,7 @@ pub(super) fn without_unreached_steps(failed: &Outcome) -> Vec<Plan> {
 }
 
 /// The plan with a fault phase that ends well after the violation. `steps.rs` starts from it.
-pub(super) fn with_slack(failed: &Outcome) -> Plan {
+pub(super) fn with_slack(failed: &RunReport) -> Plan {
     let mut plan = failed.resolved.clone();
     if !plan.is_for_a_store() {
         plan.cluster.duration_ms = failed.simulated_us / 1000 * SLACK_FACTOR + SLACK_MS;
@@ -38,7 +38,7 @@ pub(super) fn with_slack(failed: &Outcome) -> Plan {
 }
 
 /// Candidates in which the gap before one step is removed or halved. Later steps move up too.
-pub(super) fn sooner(failed: &Outcome) -> Vec<Plan> {
+pub(super) fn sooner(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
     let mut candidates = Vec::new();
     let mut previous_ms = 0;
@@ -64,7 +64,7 @@ fn earlier(plan: &Plan, position: usize, less_ms: u64) -> Plan {
 }
 
 /// Candidates whose fault phase ends right after the violation, or is halved.
-pub(super) fn shorter(failed: &Outcome) -> Vec<Plan> {
+pub(super) fn shorter(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
     if plan.is_for_a_store() {
         return Vec::new();

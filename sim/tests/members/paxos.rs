@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use afterimage_sim::generate::generate_with;
 use afterimage_sim::member::*;
-use afterimage_sim::plan::generate::generate_for;
 use afterimage_sim::run::Safeguard;
-use afterimage_sim::{Campaign, Failure};
+use afterimage_sim::{Campaign, Failure, Fault};
 use serde::{Deserialize, Serialize};
 
 const FORGETS_PROMISE: &str = "forgets-promise";
@@ -313,7 +313,7 @@ impl<const CHECKED: bool> Paxos<CHECKED> {
 pub fn first_failure<M: Member>(mutant: &str) -> Option<Failure> {
     // The other seeds take longer, and do not aim at restarts between competing leaders.
     (4..=100).step_by(4).find_map(|seed| {
-        let plan = generate_for(M::NAME, 3, seed).to_string();
+        let plan = generate_with(M::NAME, true, 3, seed, Fault::DEFAULT).to_string();
         Campaign::new().mutant(mutant).replay::<M>(&plan).failure
     })
 }
@@ -321,7 +321,7 @@ pub fn first_failure<M: Member>(mutant: &str) -> Option<Failure> {
 #[test]
 fn it_survives_competing_leaders() {
     // This seed finds the forgotten promise.
-    let plan = generate_for("paxos", 3, 4).to_string();
+    let plan = generate_with("paxos", true, 3, 4, Fault::DEFAULT).to_string();
     Campaign::new().replay::<Paxos<true>>(&plan).assert();
 }
 

@@ -9,9 +9,9 @@ use afterimage_engine::Step;
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Options, Store, Writer};
 use afterimage_sim::disk::{CrashPoint, Fates, FaultKind};
-use afterimage_sim::plan::FullPlan;
+use afterimage_sim::execute::Runner;
+use afterimage_sim::plan::Plan;
 use afterimage_sim::run::{Detail, RunOptions};
-use afterimage_sim::runner::Runner;
 use afterimage_testing::{MORE_PIECES, StoreExt, meta};
 
 use crate::store_faults::rig::{Acked, Rig, check_works, drain, entry, save, submit, terms, write};
@@ -226,10 +226,10 @@ fn a_snapshot_that_is_given_up_returns_what_it_took_from_the_reserve() {
 /// A plan also passes if a full disk fails its last open, so this looks for the step `check`.
 #[track_caller]
 fn assert_opens(plan: &str) {
-    let plan: FullPlan = plan.parse().unwrap();
+    let plan: Plan = plan.parse().unwrap();
     let options = RunOptions::default().traced(Detail::Story);
-    let runner = Runner::new(None).for_plan(&plan);
-    let report = runner.run_with(&plan.base, options);
+    let runner = Runner::new(None);
+    let report = runner.run_with(&plan, options);
     let trace = report.trace.unwrap();
     assert_eq!(report.violation, None, "{trace}");
     assert!(trace.contains("FAULT enospc"), "{trace}");

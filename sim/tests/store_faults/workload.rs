@@ -5,12 +5,11 @@
 //! what the request may replace. Once the request is durable, it adds the result. An entry is
 //! written as (term, index).
 
-use afterimage_engine::Error;
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Batch, Store};
-use afterimage_engine::{HardState, Index, Step};
+use afterimage_engine::{Error, HardState, Index, Step};
 use afterimage_sim::disk::{CrashPoint, Fates, FaultKind, OpOutcome, SimFs};
-use afterimage_sim::driver::{Driver, Task};
+use afterimage_sim::execute::driver::{Driver, Task};
 use afterimage_testing::vote;
 
 use crate::store_faults::rig::{

@@ -8,12 +8,16 @@ use std::collections::BTreeMap;
 use std::sync::Once;
 
 use afterimage_openraft_sim::OpenRaft;
-use afterimage_sim::__private::{Outcome, Plan, Runner, Step, plan_of_seed};
 use afterimage_sim::disk::{OpKind, OpRecord};
+use afterimage_sim::execute::Runner;
+use afterimage_sim::generate::plan_of_seed;
 use afterimage_sim::member::NodeId;
 use afterimage_sim::mutants;
+use afterimage_sim::plan::{Plan, Step};
+use afterimage_sim::protocol::set_protocol;
+use afterimage_sim::report::RunReport;
 use afterimage_sim::rng::SimRng;
-use afterimage_sim::run::{Detail, set_protocol};
+use afterimage_sim::run::Detail;
 use afterimage_sim::trace::{Record, TraceEvent};
 use afterimage_sim::verdict::Verdict;
 
@@ -96,7 +100,7 @@ fn plan_with_damage(runner: &Runner, seed: u64) -> Plan {
 }
 
 /// The node's last write to a segment before this step of the plan.
-fn last_write(outcome: &Outcome, node: NodeId, step_id: u32) -> Option<&OpRecord> {
+fn last_write(outcome: &RunReport, node: NodeId, step_id: u32) -> Option<&OpRecord> {
     records(outcome)
         .take_while(|record| !matches!(record.event, TraceEvent::Step { id, .. } if id == step_id))
         .filter_map(|record| match &record.event {
@@ -107,17 +111,17 @@ fn last_write(outcome: &Outcome, node: NodeId, step_id: u32) -> Option<&OpRecord
         .last()
 }
 
-fn records(outcome: &Outcome) -> impl Iterator<Item = &Record> {
+fn records(outcome: &RunReport) -> impl Iterator<Item = &Record> {
     let lines = outcome.walkthrough.iter().flat_map(|trace| &trace.events);
     lines.map(|line| &line.record)
 }
 
-fn run_traced(runner: &Runner, plan: &Plan) -> Outcome {
+fn run_traced(runner: &Runner, plan: &Plan) -> RunReport {
     runner.run_with(plan, runner.options().traced(Detail::Story))
 }
 
 /// The outcome of each seed, with its trace.
-fn campaign(seeded_bug: Option<&str>) -> impl Iterator<Item = Outcome> {
+fn campaign(seeded_bug: Option<&str>) -> impl Iterator<Item = RunReport> {
     static PROTOCOL: Once = Once::new();
     PROTOCOL.call_once(set_protocol::<OpenRaft>);
     let runner = Runner::new(seeded_bug.map(|name| mutants::find(name).unwrap()));

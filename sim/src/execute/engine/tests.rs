@@ -1,8 +1,8 @@
 //! Tests that the nodes of a plan are those that it names, and do what the server's do.
 
-use crate::compat::modules::run::{Detail, RunOptions};
 use crate::execute::Runner;
 use crate::model::Plan;
+use crate::model::run::{Detail, RunOptions};
 use crate::model::verdict::Verdict;
 
 /// The lines of a run that passes, without their times and the numbers of file operations.
@@ -95,7 +95,7 @@ fn a_new_plan_runs_the_node_of_the_server() {
     let simulated = super::factory::builder(id, &[id], cluster, plan.node);
     assert_eq!(format!("{simulated:?}"), format!("{server:?}"));
 
-    let scenarios = crate::compat::modules::run::SCENARIOS.iter();
+    let scenarios = crate::campaign::scenario::SCENARIOS.iter();
     let plans = scenarios
         .filter(|scenario| scenario.name != "search")
         .flat_map(|scenario| (0..20).map(|seed| plan_of_seed(scenario.name, seed, false).unwrap()))

@@ -7,16 +7,17 @@
 use std::io;
 use std::sync::Arc;
 
-use super::recovery_run::{FoundViolation, Promised};
-use super::{StoreUnderTest, recovery_run};
+use afterimage_disk::explain::{CrashChecker, Explained, Options, explain};
+
+use super::StoreUnderTest;
+use super::recovery_run::{self, FoundViolation, Promised};
 use crate::disk::{Keep, SimFs};
 use crate::execute::explore::{CrashKind, Level};
 use crate::execute::single;
 use crate::model::Plan;
 use crate::model::mutants::MutantInfo;
-use crate::model::run_options::RunOptions;
+use crate::model::run::RunOptions;
 use crate::recording::{Detail, Event, Op, Recording};
-use afterimage_disk::explain::{CrashChecker, Explained, Options, explain};
 
 /// The search stops after this many causes.
 const FINDINGS_MAX: usize = 12;

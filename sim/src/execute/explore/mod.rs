@@ -11,19 +11,17 @@ use std::sync::Arc;
 
 use afterimage_engine::store::Options;
 
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use crate::compat::deprecated::{Acks, Explore, Failure, Outcome};
-pub use crate::compat::explore::{Counterexample, explained, explore};
+use crate::model::verdict::Verdict;
+
 use crate::disk::SimFs;
 use crate::execute::single;
 use crate::model::mutants::MutantInfo;
 use crate::model::plan::StoreEntry;
-use crate::model::run_options::RunOptions;
+use crate::model::run::RunOptions;
 use crate::model::{Finding, Plan};
 pub use afterimage_disk::explore::{Bounds, Counts, CrashKind, Level, Op, Place};
 use afterimage_disk::explore::{FailedRecovery, Point, RecoveryRun, SystemUnderTest, search};
-pub(crate) use explained::explain_workload;
+pub use explained::explain_workload;
 use recovery_run::{FoundViolation, Promised};
 
 /// The result of an exploration.
@@ -33,6 +31,20 @@ pub struct Explored {
     pub violations: Vec<Counterexample>,
     /// False if the exploration ended early: it was stopped, or found too many violations.
     pub complete: bool,
+}
+
+/// A broken rule, and the plan that shows it.
+#[derive(Debug)]
+pub struct Counterexample {
+    pub violation: Finding,
+    /// Where each crash came and whether it was a power cut or a kill, in order.
+    pub crashes: Vec<(Place, CrashKind)>,
+    pub plan: Plan,
+    /// The verdict of a replay of `plan`. It should name the same invariant as `violation`.
+    pub replayed: Verdict,
+    /// The plan without its last crash, for [`explain_workload`]. `None` if the power was also cut
+    /// before that crash, or the disk is damaged: a recording does not contain what those leave.
+    pub plan_before_crash: Option<Plan>,
 }
 
 impl Counterexample {
@@ -86,7 +98,7 @@ impl SystemUnderTest for StoreUnderTest {
 /// # Panics
 ///
 /// If `workload` is not a plan for one store.
-pub(crate) fn explore_store(
+pub fn explore(
     workload: &Plan,
     mutant: Option<&'static MutantInfo>,
     bounds: Bounds,
@@ -171,10 +183,10 @@ fn counterexample(
         plan_before_crash = Some(replay::plan_of(workload, before, &appended[..before.len()]));
     }
     Counterexample {
-        violation: violation.clone().into(),
+        violation: violation.clone(),
         crashes,
         replayed: report.verdict,
-        plan: report.resolved.into(),
-        plan_before_crash: plan_before_crash.map(Into::into),
+        plan: report.resolved,
+        plan_before_crash,
     }
 }

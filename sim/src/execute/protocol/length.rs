@@ -5,7 +5,7 @@ use afterimage_disk::__private::allocated_bytes;
 use super::ProtocolRun;
 use crate::execute::watchdog;
 use crate::model::Action;
-use crate::model::outcome::Refusal;
+use crate::model::report::Refusal;
 
 /// A run with this many events in one stretch of simulated time must be in an endless loop.
 const EVENTS_MAX: u64 = 20_000_000;

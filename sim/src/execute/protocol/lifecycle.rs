@@ -21,7 +21,7 @@ use crate::execute::world::{self, Duty, Members, ProcessState};
 use crate::model::blame::{self, Blame};
 use crate::model::member::{Error, Start};
 use crate::model::protocol::Protocol;
-use crate::model::run_options::Safeguard;
+use crate::model::run::Safeguard;
 use crate::model::trace::TraceEvent;
 use crate::panics;
 use crate::rng::hash;

@@ -10,7 +10,7 @@ use crate::execute::world::{self, Fate, Link, Members};
 use crate::model::member::erased::AnyMessage;
 use crate::model::member::{Claim, Input, Sent};
 use crate::model::plan::timeout_us;
-use crate::model::run_options::Safeguard;
+use crate::model::run::Safeguard;
 use crate::model::trace::TraceEvent;
 use crate::model::walkthrough::events::About;
 

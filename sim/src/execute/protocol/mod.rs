@@ -53,11 +53,11 @@ use crate::model::member::erased::{AnyInvariant, AnyOut, MemberFactory};
 use crate::model::memory::{RunMemory, TraceSink};
 use crate::model::plan::{Heal, Naming, NodeSetup, timeout_us};
 use crate::model::protocol::Protocol;
-use crate::model::run_options::RunOptions;
+use crate::model::run::RunOptions;
 use crate::model::step_note::StepNote;
 use crate::model::trace::{Style, TraceEvent};
 use crate::model::verdict::Verdict;
-use crate::model::{Action, Outcome, Plan};
+use crate::model::{Action, Plan, RunReport};
 
 const CLIENTS_START_US: u64 = 100_000;
 
@@ -136,7 +136,7 @@ pub(crate) fn run_cluster(
     collects_states: bool,
     memory: RunMemory,
     sink: Option<&TraceSink>,
-) -> Outcome {
+) -> RunReport {
     let (setup, deadline_us) = if protocol.is_foreign {
         (NodeSetup::default(), deadline_us)
     } else {
@@ -442,11 +442,11 @@ impl ProtocolRun {
         self.world.queue.push(heal_us, SimEvent::Heal);
     }
 
-    fn report(mut self) -> Outcome {
+    fn report(mut self) -> RunReport {
         if let Some(refusal) = self.world.refusal.take()
             && self.world.recorder.violation().is_none()
         {
-            return Outcome::refused(self.world.plan, refusal);
+            return RunReport::refused(self.world.plan, refusal);
         }
         self.world.recorder.raise("queue", self.world.queue_len_max); // one of the maxima in the report
         let checkers = self.world.recorder.checkers();
@@ -457,7 +457,7 @@ impl ProtocolRun {
         let unchecked = skipped
             .iter()
             .filter(|(_, is_skipped)| *is_skipped && !self.protocol.is_foreign);
-        Outcome {
+        RunReport {
             unchecked: unchecked.map(|(name, _)| *name).collect(),
             reached: self.states.map(|it| it.reached).unwrap_or_default(),
             ..self

@@ -5,16 +5,16 @@ use std::path::Path;
 use afterimage_engine::NodeId;
 
 use super::ProtocolRun;
-use crate::compat::modules::run::{RunOptions, run_fresh};
 use crate::execute::engine::ENGINE;
-use crate::execute::world;
+use crate::execute::{Runner, world};
 use crate::model::Plan;
+use crate::model::run::RunOptions;
 use crate::model::verdict::Verdict;
 
 #[test]
 fn a_cluster_that_is_not_healed_ends_with_its_faults() {
     let plan = "plan 1\nscenario raft-3\ncluster heal=nobody\ns1 @500 kill n1\ns2 @700 heal";
-    let report = run_fresh(&plan.parse().unwrap(), RunOptions::default());
+    let report = Runner::new(None).run_with(&plan.parse().unwrap(), RunOptions::default());
     assert_eq!(report.verdict, Verdict::Pass, "{:?}", report.violation);
     assert_eq!(report.simulated_us, 700 * 1000);
 }
@@ -36,7 +36,7 @@ fn the_limit_on_memory_does_not_hide_a_violation() {
             run.panicked(NodeId(1), "a bug");
         }
         let too_large = memory.check(0, u64::MAX, 0, 0).unwrap_err();
-        run.world.refusal = Some(crate::model::outcome::Refusal::TooLarge(too_large));
+        run.world.refusal = Some(crate::model::report::Refusal::TooLarge(too_large));
         let report = run.report();
         assert_eq!(matches!(report.verdict, Verdict::Fail(_)), has_violation);
         assert_eq!(report.refusal.is_none(), has_violation);

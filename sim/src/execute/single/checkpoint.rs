@@ -6,8 +6,8 @@ use afterimage_engine::Event;
 use super::{Ledger, Single, TapeState};
 use crate::check::all::Checkers;
 use crate::disk::{Capture, SimFs};
-use crate::model::run_options::RunOptions;
-use crate::model::{Outcome, Plan};
+use crate::model::run::RunOptions;
+use crate::model::{Plan, RunReport};
 use crate::recording::Recording;
 
 /// The disk before a mutating file operation, and what the store had promised by then.
@@ -24,7 +24,7 @@ pub(crate) struct Checkpoint {
     pub promises: Vec<String>,
 }
 
-pub(crate) fn checkpoints(plan: &Plan, options: &RunOptions) -> (Vec<Checkpoint>, Outcome) {
+pub(crate) fn checkpoints(plan: &Plan, options: &RunOptions) -> (Vec<Checkpoint>, RunReport) {
     let mut single = Single::new(plan, options);
     let checkpoints = single.collect_checkpoints();
     (checkpoints, single.report())

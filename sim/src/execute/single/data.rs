@@ -125,7 +125,7 @@ pub(super) fn push_pieces(install: &mut Install, data: &[u8], varies: bool) -> b
 
 #[cfg(test)]
 mod tests {
-    use crate::compat::modules::run::RunOptions;
+    use crate::model::run::RunOptions;
 
     #[test]
     fn a_snapshot_has_the_same_data_with_chunks_of_any_size() {

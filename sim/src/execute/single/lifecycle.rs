@@ -17,7 +17,7 @@ use crate::disk::{OpRecord, Pattern};
 use crate::execute::recovery_probe::RecoveryProbe;
 use crate::model::blame::{self, Blame};
 use crate::model::plan::NODE;
-use crate::model::run_options::Detail;
+use crate::model::run::Detail;
 use crate::model::trace::{Contents, TraceEvent};
 use crate::rng::hash;
 

@@ -33,25 +33,24 @@ use afterimage_engine::fs::Fs;
 use afterimage_engine::rule::Broken;
 use afterimage_engine::store::Options;
 use afterimage_engine::{Event, Index, Phase};
+use armed_enospc::ArmedEnospc;
 
 use crate::check::Fact;
 use crate::check::all::Checkers;
 use crate::check::on_disk::stored;
 use crate::check::one_store::Ledger;
-pub use crate::compat::run::run_store as run;
 use crate::disk::{CrashTrigger, SimFs};
 use crate::execute::engine::{self, DIR};
 use crate::execute::env::SimEnv;
 use crate::execute::recorder::Recorder;
 use crate::model::plan::{LimitsGuard, MEMBER_STORE, NODE, StoreOp};
-use crate::model::run_options::RunOptions;
+use crate::model::run::RunOptions;
 use crate::model::step_note::StepNote;
 use crate::model::trace::{Record, Style, TraceEvent};
-use crate::model::{Action, Outcome, Plan};
+use crate::model::{Action, Plan, RunReport};
 use crate::panics;
 use crate::recording::Tape;
 use crate::rng::SimRng;
-use armed_enospc::ArmedEnospc;
 pub(crate) use checkpoint::{Checkpoint, checkpoints, recorded_checkpoints};
 pub(crate) use data::entry;
 use lifecycle::ArmedKill;
@@ -68,7 +67,7 @@ pub(crate) const ABANDONED: &str = "snapshot-abandoned";
 const WAIT_REPORTED_LATE: &str = "wait-reported-late";
 
 /// Carries out a plan for one store.
-pub(crate) fn run_store(plan: &Plan, options: &RunOptions) -> Outcome {
+pub fn run_store(plan: &Plan, options: &RunOptions) -> RunReport {
     let run = |checks_causes| {
         let mut single = Single::new(plan, options);
         single.checks_causes = checks_causes;
@@ -372,7 +371,7 @@ impl Single {
         self.recorder.add_line(&format!("  {result:<16}{detail}"));
     }
 
-    fn report(mut self) -> Outcome {
+    fn report(mut self) -> RunReport {
         self.skip_unfired();
         let unfired = self.disk.disarm_fails();
         if unfired > 0 {

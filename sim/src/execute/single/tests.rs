@@ -7,7 +7,7 @@ use afterimage_engine::{Index, Step, Term};
 use super::{Single, WAIT_REPORTED_LATE, entry};
 use crate::execute::driver::Task;
 use crate::model::plan::{StoreEntry, StoreOp};
-use crate::model::run_options::RunOptions;
+use crate::model::run::RunOptions;
 
 /// A member's store with an unsynced entry, after these further steps.
 fn store_after(steps: &str) -> Single {

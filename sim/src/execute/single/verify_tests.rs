@@ -20,7 +20,7 @@ use crate::execute::engine::DIR;
 use crate::execute::env::SimEnv;
 use crate::generate::plan_of_seed;
 use crate::model::plan::{MEMBER_STORE, NODE, STORE};
-use crate::model::run_options::RunOptions;
+use crate::model::run::RunOptions;
 use crate::rng::SimRng;
 
 fn inspector(disk: &SimFs) -> Inspector {

@@ -38,8 +38,8 @@ pub use self::traffic::record_drop;
 use crate::execute::recorder::Recorder;
 use crate::model::Plan;
 use crate::model::memory::{RunMemory, TraceSink};
-use crate::model::outcome::Refusal;
-use crate::model::run_options::RunOptions;
+use crate::model::report::Refusal;
+use crate::model::run::RunOptions;
 use crate::model::trace::{Record, TraceEvent};
 
 /// An event in the queue.

@@ -11,7 +11,7 @@ use super::{Members, Stop, World};
 use crate::disk::{CrashTrigger, Fates, Keep};
 use crate::model::Action;
 use crate::model::plan::CountFrom;
-use crate::model::run_options::Safeguard;
+use crate::model::run::Safeguard;
 use crate::model::step_note::StepNote::{self, Done, Skipped};
 use crate::model::trace::TraceEvent;
 use crate::rng::hash;

@@ -11,7 +11,7 @@ use super::history::{EventIndex, Events, History, power_cut, syncs};
 use super::{Note, Story, Tone};
 use crate::disk::{FaultKind, OpKind, OpOutcome, OpRecord};
 use crate::explain::fate::Fate;
-use crate::model::run_options::Safeguard;
+use crate::model::run::Safeguard;
 use crate::model::trace::TraceEvent;
 use crate::model::trace::names::short;
 use crate::model::walkthrough::calls::Calls;

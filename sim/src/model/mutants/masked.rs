@@ -19,8 +19,8 @@ mod tests {
     #[cfg(feature = "mutants")]
     #[test]
     fn a_hint_that_could_run_ahead_does_no_harm_in_a_cluster() {
-        use crate::compat::modules::run::RunOptions;
         use crate::execute::Runner;
+        use crate::model::run::RunOptions;
         use crate::model::verdict::Verdict;
 
         let plan = "plan 3\nscenario raft-3\nseed 2\ncluster commit_hint_every=1 duration_ms=3000\n\

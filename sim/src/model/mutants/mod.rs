@@ -7,7 +7,7 @@
 mod catalogue;
 mod fs;
 mod impossible;
-pub(crate) mod masked;
+mod masked;
 
 use std::sync::Arc;
 
@@ -15,8 +15,8 @@ use afterimage_engine::fs::Fs;
 use afterimage_engine::rule::{Broken, Rule};
 
 use self::catalogue::{SEEDED_BUGS, SeededBug};
-#[doc(hidden)]
 pub use self::impossible::Impossible;
+pub use self::masked::why_masked;
 use crate::model::RuleId;
 use crate::model::protocol;
 
@@ -44,13 +44,11 @@ pub struct MutantInfo {
 #[derive(Debug, Clone, Copy)]
 pub enum Plant {
     /// The engine breaks a rule.
-    #[doc(hidden)]
     Rule(Rule),
     /// A wrapper around the filesystem drops or changes operations.
     Fs(FsBug),
     /// The engine breaks a rule that protects it, and the wrapper does what the rule protects
     /// against.
-    #[doc(hidden)]
     Both(Rule, FsBug),
     /// The member enables the bug by its name. A user's own protocol asks
     /// [`Start::has`](crate::model::member::Start::has).
@@ -84,7 +82,6 @@ pub enum FsBug {
 
 /// All bugs that can be planted. Without the feature `mutants`, these are only the bugs that need
 /// no change inside the engine.
-#[doc(hidden)]
 pub fn catalogue() -> impl Iterator<Item = &'static MutantInfo> + Clone {
     let can_be_planted = |bug: &&SeededBug| {
         cfg!(feature = "mutants") || !matches!(bug.info.plant, Plant::Rule(_) | Plant::Both(..))
@@ -99,7 +96,6 @@ pub fn catalogue() -> impl Iterator<Item = &'static MutantInfo> + Clone {
 }
 
 /// The known bugs that cannot be planted.
-#[doc(hidden)]
 pub fn impossible() -> &'static [Impossible] {
     match protocol::custom() {
         Some(_) => &[],
@@ -108,7 +104,6 @@ pub fn impossible() -> &'static [Impossible] {
 }
 
 /// The bug with this name.
-#[doc(hidden)]
 pub fn find(name: &str) -> Option<&'static MutantInfo> {
     catalogue().find(|m| m.name == name)
 }
@@ -136,7 +131,6 @@ impl MutantInfo {
     }
 
     /// Makes the engine break its rule on this thread, as long as the returned value exists.
-    #[doc(hidden)]
     pub fn broken(&self) -> Option<Broken> {
         match self.plant {
             #[cfg(feature = "mutants")]

@@ -62,14 +62,6 @@ impl Action {
         fields::print(self)
     }
 
-    /// The cluster's action with this name and these [`Action::words`].
-    pub(crate) fn from_words(name: &str, words: &[&str]) -> Option<Action> {
-        let mut all = cluster_actions().into_iter().chain(loss_actions());
-        let mut action = all.find(|action| action.name() == name)?;
-        fields::read(&mut action, words).ok()?;
-        Some(action)
-    }
-
     /// Checks what the bounds of single fields can't express, for example that a target exists in
     /// this cluster.
     pub(super) fn check(&self, cluster: &Cluster) -> Result<(), Problem> {

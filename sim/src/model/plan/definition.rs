@@ -51,6 +51,16 @@ impl Plan {
         (1..=NODES_MAX).contains(&size.into()).then_some(size)
     }
 
+    /// Whether the plan sets a key of the sections that configure the engine's node.
+    pub fn configures_engine(&self) -> bool {
+        self.node != self.node.defaults()
+    }
+
+    /// The first `key=value` that differs from its default, and whose key is not among the `known` ones.
+    pub fn other_setting(&self, known: &[&str]) -> Option<String> {
+        Some(self.settings(known).into_iter().next()?.field)
+    }
+
     pub(crate) fn damages_its_store(&self) -> bool {
         self.store_ops().any(|op| matches!(op, StoreOp::Damage(_)))
     }

@@ -9,8 +9,8 @@ use crate::model::{Action, Target};
 
 // The kinds of faults that report a loss.
 pub const DISK_WIPED: &str = "disk-wiped";
-pub(crate) const DISK_ROLLED_BACK: &str = "disk-rolled-back";
-pub(crate) const FILE_DELETED: &str = "file-deleted";
+pub const DISK_ROLLED_BACK: &str = "disk-rolled-back";
+pub const FILE_DELETED: &str = "file-deleted";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Loss {

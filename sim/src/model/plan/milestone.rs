@@ -84,8 +84,7 @@ const NAME_BYTES_MAX: usize = 64;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MessageKind(&'static str, pub(crate) Handling);
 
-/// What a step does with the messages of its kind. `Action` is released and can get no variant, so
-/// `hold` is an [`Action::Lose`](super::Action::Lose) whose kind says this.
+/// What a step does with the messages of its kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Handling {
     Lose,
@@ -109,9 +108,11 @@ impl MessageKind {
     pub(crate) const PRE_VOTE: MessageKind = MessageKind::new("pre-vote");
     /// No message: a `hold` of this kind keeps the engine's lent reads from returning to their node.
     pub(crate) const READ: MessageKind = MessageKind::new("read");
-    pub(crate) const ANY: MessageKind = MessageKind::new("*");
+    /// The data between real programs. They can still connect while it is lost or held.
+    pub const DATA: MessageKind = MessageKind::new("data");
+    pub const ANY: MessageKind = MessageKind::new("*");
 
-    pub(crate) const fn new(name: &'static str) -> Self {
+    pub const fn new(name: &'static str) -> Self {
         MessageKind(name, Handling::Lose)
     }
 
@@ -120,7 +121,7 @@ impl MessageKind {
         Self::read(name).ok()
     }
 
-    pub(crate) fn handled(self, handling: Handling) -> Self {
+    pub fn handled(self, handling: Handling) -> Self {
         MessageKind(self.0, handling)
     }
 
@@ -129,7 +130,7 @@ impl MessageKind {
     }
 
     /// Whether a message with this name is of this kind.
-    pub(crate) fn covers(self, naming: Naming, name: &str) -> bool {
+    pub fn covers(self, naming: Naming, name: &str) -> bool {
         let includes = naming == Naming::Packets
             && matches!(
                 (self.0, name),

@@ -6,7 +6,6 @@
 //! A step may leave a choice open, such as which member is "the leader". A run writes its choices
 //! back into the plan, which is then called *resolved*.
 
-#[doc(hidden)]
 pub mod seed_file;
 pub mod text;
 
@@ -30,50 +29,45 @@ mod problem;
 mod sections;
 mod store_op;
 mod store_op_text;
-pub(crate) mod stored;
+
 pub(crate) mod words;
 
 #[cfg(test)]
 mod tests;
 
 pub(crate) use action::NET_HOLD;
-pub use action::{Ask, CountFrom};
+pub use action::{Action, Ask, CountFrom, Side, Target};
+pub use action_name::ActionName;
+pub use action_text::FLOOD_MAX;
 pub(crate) use definition::timeout_us;
+pub use definition::{ClusterSource, Plan, Step};
+pub use disk_fault_text::damage_in;
+pub use external::ExternalSetup;
+pub use fault_names::{FAULT_NAMES, FaultName};
 pub(crate) use host::HostSetup;
 pub(crate) use limits::{Limits, LimitsGuard};
-pub(crate) use loss::{DISK_ROLLED_BACK, DISK_WIPED, FILE_DELETED, Loss};
-pub(crate) use milestone::{Handling, Naming};
-pub use milestone::{MessageKind, Milestone};
+pub use loss::{DISK_ROLLED_BACK, DISK_WIPED, FILE_DELETED, Loss};
+pub use milestone::{Handling, MessageKind, Milestone, Naming};
 
-#[doc(hidden)]
 pub use named::{NamedPlan, STORIES, WORKLOADS};
 pub use node::NodeSetup;
 pub use problem::{PlanError, Problem};
 pub use sections::{Cluster, Disk, Heal, Net, Workload};
-#[doc(hidden)]
 pub use seed_file::SeedFile;
 pub use store_op::{StoreEntry, StoreOp};
 pub(crate) use words::NODES_MAX;
 
 use afterimage_engine::NodeId;
 
-pub use crate::compat::action::Action;
-#[doc(hidden)]
-pub use crate::compat::modules::generate;
-#[doc(hidden)]
-pub use crate::compat::modules::generate::{UnknownScenario, generate};
-pub use crate::compat::plan::{FullPlan, Plan, Step};
-pub use crate::compat::target::{Side, Target};
+pub use crate::model::member::wire::interned;
 
 /// The newest version of the text form. A plan is written in the oldest one that can say it.
 const VERSION: u32 = 5;
 
 /// The scenario whose steps drive one store directly: all of them are
 /// store operations, and no cluster has such steps.
-#[doc(hidden)]
 pub const STORE: &str = "store";
 /// Like [`STORE`], but the store is opened as that of a cluster's member that repairs itself.
-#[doc(hidden)]
 pub const MEMBER_STORE: &str = "member-store";
 /// The node to which the events of that scenario belong.
 pub(crate) const NODE: NodeId = NodeId(1);

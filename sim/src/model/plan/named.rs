@@ -3,6 +3,7 @@
 
 use afterimage_disk::explore::Level;
 
+use super::STORE;
 use crate::model::Plan;
 
 #[derive(Debug, Clone, Copy)]
@@ -86,11 +87,21 @@ impl NamedPlan {
     }
 
     /// Parses the text. It is built in, so a syntax error is a bug and panics.
-    pub(crate) fn parse(&self) -> Plan {
+    pub fn plan(&self) -> Plan {
         match self.text.parse() {
             Ok(plan) => plan,
             Err(e) => unreachable!("{}: {e}", self.name),
         }
+    }
+
+    /// A workload's plan for the store of `Store::open`. `None` if it damages the disk, after which
+    /// only a member's store opens.
+    pub fn plain_plan(&self) -> Option<Plan> {
+        let plan = self.plan();
+        (!plan.damages_its_store()).then(|| Plan {
+            scenario: STORE.to_owned(),
+            ..plan
+        })
     }
 
     /// What it is about: the comment at the beginning of its text.

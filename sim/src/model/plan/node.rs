@@ -41,7 +41,7 @@ pub struct NodeSetup {
     pub(crate) server_calls: bool,
     /// The end of the faults gives no space to a disk with which the engine promises to go on.
     pub(crate) stays_full: bool,
-    /// The sections `limits` and `host`, which a released `Runner` must hold too.
+    /// The sections `limits` and `host`.
     pub(crate) limits: Limits,
     pub(crate) host: HostSetup,
 }

@@ -25,10 +25,10 @@
 //! `follower.0` and so on, at the moment when the step is carried out.
 //!
 //! `plan 2` adds the section `node`, such as `node backlog_max=16 apply_us=2000`, and the steps
-//! `wipe`, `roll_back`, `delete` and `rot_entries`. Only a `FullPlan` can have that section.
+//! `wipe`, `roll_back`, `delete` and `rot_entries`.
 //!
-//! In `plan 3`, the nodes are those of `afterimage-server` unless that section says otherwise. It
-//! always needs a `FullPlan`. `plan 4` differs from it in two defaults: reads are lent, and a scenario
+//! In `plan 3`, the nodes are those of `afterimage-server` unless that section says otherwise.
+//! `plan 4` differs from it in two defaults: reads are lent, and a scenario
 //! such as `raft-5` has that many members. It adds the sections `limits` and `host`.
 //!
 //! `plan 5` adds the section `programs`, which only real programs follow.
@@ -136,27 +136,6 @@ impl fmt::Display for Step {
     }
 }
 
-impl Plan {
-    /// Reads a plan for a caller that would drop its nodes, and so refuses one that names them.
-    pub(crate) fn parse_without_nodes(text: &str) -> Result<Plan, PlanError> {
-        let parser = Parser {
-            is_base_only: true,
-            drops_external: true,
-            ..Parser::default()
-        };
-        parser.read(text)
-    }
-
-    /// The same for a caller that would drop only the section `programs`.
-    pub(crate) fn parse_without_external(text: &str) -> Result<Plan, PlanError> {
-        let parser = Parser {
-            drops_external: true,
-            ..Parser::default()
-        };
-        parser.read(text)
-    }
-}
-
 impl FromStr for Plan {
     type Err = PlanError;
 
@@ -180,8 +159,6 @@ fn without_comment(line: &str) -> &str {
 
 #[derive(Default)]
 struct Parser {
-    is_base_only: bool,
-    drops_external: bool,
     /// 0 until it is read.
     version: u32,
     /// The plan so far. Sections that were not read have their defaults.
@@ -258,7 +235,6 @@ impl Parser {
         }
         if self.sections_read.contains("node") {
             self.check_version_2("a section", "node")?;
-            self.check_is_full("a section", "node")?;
         }
         for name in ["limits", "host"] {
             if self.sections_read.contains(name) {
@@ -294,26 +270,14 @@ impl Parser {
         } else if self.version < 4 {
             "only after the line `plan 4`"
         } else {
-            return self.check_is_full("a section", name);
+            return Ok(());
         };
         Err(Problem::invalid("a section", name, allowed))
     }
 
     fn check_external(&self, what: &str, name: &str) -> Result<(), Problem> {
-        let allowed = if self.drops_external {
-            "only for the command line, which runs real programs"
-        } else if self.version < 5 {
-            "only after the line `plan 5`"
-        } else {
-            return Ok(());
-        };
-        Err(Problem::invalid(what, name, allowed))
-    }
-
-    /// Refuses what the released `Plan` would drop.
-    fn check_is_full(&self, what: &str, name: &str) -> Result<(), Problem> {
-        if self.is_base_only {
-            return Err(Problem::invalid(what, name, "only in a `FullPlan`"));
+        if self.version < 5 {
+            return Err(Problem::invalid(what, name, "only after the line `plan 5`"));
         }
         Ok(())
     }
@@ -377,9 +341,7 @@ impl Parser {
             return Ok(Plan { node, ..self.plan });
         }
         self.plan.node.migrate(self.version);
-        if self.version >= 3 {
-            self.check_is_full("the version", &self.version.to_string())?;
-        }
+
         Ok(self.plan)
     }
 }

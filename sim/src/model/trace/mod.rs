@@ -9,26 +9,19 @@ mod digest;
 mod history;
 pub(crate) mod names;
 pub(crate) mod shown;
-#[doc(hidden)]
 pub mod sometimes;
 #[cfg(test)]
 mod tests;
-#[doc(hidden)]
 pub mod text;
 mod watermarks;
 
 pub(crate) use complaint::cause_of;
 pub use complaint::{Blamed, Complaint};
-#[doc(hidden)]
 pub use difference::first_difference;
-#[doc(hidden)]
 pub use digest::Digest;
-#[doc(hidden)]
 pub use history::History;
 pub use sometimes::Sometimes;
-#[doc(hidden)]
 pub use text::Style;
-#[doc(hidden)]
 pub use watermarks::Watermarks;
 
 use afterimage_engine::node::{Reply, RequestKind};

@@ -10,7 +10,7 @@ use super::FileError;
 use super::atomic::Replacement;
 use super::encoding::{decode_leniently, encode_like};
 use crate::model::Plan;
-use crate::model::plan::stored::with_plan;
+use crate::model::plan::seed_file::with_plan;
 
 /// Far more than any plan has. A device or a data file is refused without being read to its end.
 const FILE_MIB_MAX: u64 = 64;

@@ -153,7 +153,7 @@ impl Walkthrough {
     }
 
     /// What the power cut at this index has kept and lost. Empty for another event.
-    pub(crate) fn fates_at(&self, at: usize) -> Vec<FateRow> {
+    pub fn fates_at(&self, at: usize) -> Vec<FateRow> {
         let TraceEvent::PowerCut(report) = &self.events[at].record.event else {
             return Vec::new();
         };

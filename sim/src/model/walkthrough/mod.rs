@@ -4,3 +4,7 @@
 pub(crate) mod calls;
 pub(crate) mod events;
 pub(crate) mod window;
+
+pub use self::events::{About, TraceLine, Walkthrough};
+pub use crate::model::step_note::StepNote;
+pub use crate::model::story::{Account, Note, Story, Tone};

@@ -104,7 +104,7 @@ impl Walkthrough {
     }
 
     /// Tells the reader of a report what it lacks.
-    pub(crate) fn omission(&self) -> Option<String> {
+    pub fn omission(&self) -> Option<String> {
         if let (0, Some(us)) = (self.omitted, self.lines_dropped_until_us) {
             return Some(format!(
                 "The logs before {} ms are left out; a higher AFTERIMAGE_RUN_MEMORY_MIB keeps more.",

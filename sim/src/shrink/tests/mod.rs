@@ -6,13 +6,13 @@ mod runs;
 mod store;
 
 use crate::model::verdict::{Invariant, Verdict};
-use crate::model::{Outcome, Plan};
+use crate::model::{Plan, RunReport};
 use crate::shrink::reduce::{Shrunk, Tried, shrink};
 
 const BROKEN: Verdict = Verdict::Fail(Invariant::AckedDurable);
 
 /// Shrinks the plan of `failed`, keeping its verdict. Tries up to `budget` candidates with `run`.
-fn shrunk(failed: Outcome, budget: u64, mut run: impl FnMut(&Plan) -> Outcome) -> Shrunk {
+fn shrunk(failed: RunReport, budget: u64, mut run: impl FnMut(&Plan) -> RunReport) -> Shrunk {
     let verdict = failed.verdict;
     shrink(
         failed,
@@ -27,9 +27,9 @@ fn shrunk(failed: Outcome, budget: u64, mut run: impl FnMut(&Plan) -> Outcome) -
 }
 
 /// A fake report with this verdict, of a run that ended 1 ms after its last step began.
-fn report(plan: &Plan, verdict: Verdict) -> Outcome {
-    Outcome {
+fn report(plan: &Plan, verdict: Verdict) -> RunReport {
+    RunReport {
         simulated_us: 1000 + plan.steps.iter().map(|s| s.at_ms * 1000).max().unwrap_or(0),
-        ..Outcome::empty(plan.clone(), verdict)
+        ..RunReport::empty(plan.clone(), verdict)
     }
 }

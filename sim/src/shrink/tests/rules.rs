@@ -23,7 +23,7 @@ fn broken_if(fails: bool) -> Verdict {
 }
 
 fn drawn(scenario: &str, seed: u64) -> Plan {
-    crate::plan::generate(scenario, seed).unwrap().into()
+    crate::generate::plan_of_seed(scenario, seed, false).unwrap()
 }
 
 /// Whether the plan has the steps with these ids.

@@ -1,7 +1,8 @@
 //! Counts the runs that shrinking and explaining ask of a subject.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::SeqCst;
 
 use serde_json::Value;
 
@@ -9,12 +10,12 @@ use super::{BROKEN, report};
 use crate::execute::Runner;
 use crate::execute::subject::{Budgets, ExternalSubject};
 use crate::model::memory::TraceSink;
-use crate::model::run_options::RunOptions;
+use crate::model::run::RunOptions;
 use crate::model::story::{Account, Story};
 use crate::model::verdict::Invariant;
 use crate::model::walkthrough::events::Walkthrough;
 use crate::model::walkthrough::window::EVENT_BYTES;
-use crate::model::{Finding, Outcome, Plan, RuleId};
+use crate::model::{Finding, Plan, RuleId, RunReport};
 
 /// Each of its runs fails after `events`, and a trace keeps as many as its limit allows.
 #[derive(Debug)]
@@ -24,13 +25,19 @@ struct Counting {
 }
 
 impl ExternalSubject for Counting {
-    fn run(&self, runner: &Runner, plan: &Plan, _: &RunOptions, _: Option<&TraceSink>) -> Outcome {
+    fn run(
+        &self,
+        runner: &Runner,
+        plan: &Plan,
+        _: &RunOptions,
+        _: Option<&TraceSink>,
+    ) -> RunReport {
         self.runs.fetch_add(1, SeqCst);
         let kept = (runner.memory.trace_bytes_max() / EVENT_BYTES).min(self.events);
         let mut walkthrough = Walkthrough::new(true);
         walkthrough.bytes = kept * EVENT_BYTES;
         walkthrough.omitted = self.events - kept;
-        Outcome {
+        RunReport {
             events: self.events,
             violation: Some(Finding {
                 rule: RuleId::Invariant(Invariant::AckedDurable),
@@ -54,20 +61,26 @@ impl ExternalSubject for Counting {
         runner.clone()
     }
 
-    fn explain(&self, _: &Runner, _: &Outcome) -> Option<Account> {
+    fn explain(&self, _: &Runner, _: &RunReport) -> Option<Account> {
         None
     }
 
-    fn complete_document(&self, _: &Outcome, _: Option<&Story>, _: &mut Value, _: &mut Vec<Value>) {
+    fn complete_document(
+        &self,
+        _: &RunReport,
+        _: Option<&Story>,
+        _: &mut Value,
+        _: &mut Vec<Value>,
+    ) {
     }
 }
 
 /// What `handle` makes of a failed run with so many events, and the further runs that it takes.
-fn with_runs<T>(events: u64, handle: impl FnOnce(&Runner, Outcome) -> T) -> (T, u64) {
+fn with_runs<T>(events: u64, handle: impl FnOnce(&Runner, RunReport) -> T) -> (T, u64) {
     let runs = AtomicU64::new(0);
     let subject = Arc::new(Counting { events, runs });
     let runner = Runner::new(None).for_external(subject.clone());
-    let failed = runner.run(&crate::plan::generate("raft-5", 3).unwrap().into());
+    let failed = runner.run(&crate::generate::plan_of_seed("raft-5", 3, false).unwrap());
     let result = handle(&runner, failed);
     (result, subject.runs.load(SeqCst) - 1)
 }

@@ -1,25 +1,25 @@
 //! Tests the shrinker on real failures: generated plans, run on a store with a planted bug.
 
 use super::shrunk;
-use crate::compat::modules::run::{Detail, RunOptions};
+use crate::generate::plan_of_seed;
 use crate::model::mutants::{self, MutantInfo};
+use crate::model::run::{Detail, RunOptions};
 use crate::model::verdict::Verdict;
-use crate::model::{Outcome, Plan};
-use crate::plan::generate;
+use crate::model::{Plan, RunReport};
 use crate::shrink::StopReason;
 use crate::shrink::reduce::Shrunk;
 
 /// The number of candidate plans that the shrinker may try.
 const BUDGET: u64 = 2000;
 
-fn run(plan: &Plan, mutant: &'static MutantInfo) -> Outcome {
+fn run(plan: &Plan, mutant: &'static MutantInfo) -> RunReport {
     crate::execute::single::run_store(plan, &RunOptions::with_mutant(Some(mutant)))
 }
 
 /// The run of the first seed that fails with this bug.
-fn first_failure(mutant: &'static MutantInfo) -> Outcome {
+fn first_failure(mutant: &'static MutantInfo) -> RunReport {
     (1..200)
-        .map(|seed| run(&generate("store", seed).unwrap().into(), mutant))
+        .map(|seed| run(&plan_of_seed("store", seed, false).unwrap(), mutant))
         .find(|report| matches!(report.verdict, Verdict::Fail(_)))
         .unwrap_or_else(|| panic!("{} is not found", mutant.name))
 }

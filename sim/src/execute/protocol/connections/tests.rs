@@ -2,16 +2,18 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use afterimage_disk::std_fs as fs;
 
 use crate::Fault;
-use crate::compat::modules::run::RunOptions;
-use crate::compat::modules::world;
+use crate::execute::Runner;
 use crate::generate::generate_with;
 use crate::model::kv::Operation;
 use crate::model::member::*;
+use crate::model::protocol::Protocol;
+use crate::model::run::RunOptions;
 
 static BREAKS: AtomicU64 = AtomicU64::new(0);
 
@@ -138,7 +140,8 @@ fn failure<M: Member>(faults: &[Fault], mutant: Option<&'static MutantInfo>) -> 
         let mut plan = generate_with(M::NAME, M::HAS_LEADER, 3, seed, faults);
         (plan.workload.clients, plan.workload.readers) = (0, 0);
         VALUES.take();
-        let report = world::run::<M>(&plan.into(), &RunOptions::with_mutant(mutant));
+        let report = Runner::of(Protocol::of::<M>(), None, None)
+            .run_here(&plan, &RunOptions::with_mutant(mutant));
         report.violation.map(|violation| violation.detail)
     })
 }

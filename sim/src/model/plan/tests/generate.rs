@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use afterimage_engine::NodeId;
 
 use super::{SCENARIOS, drawn};
-use crate::compat::modules::generate::{STORM, generate_for, generate_full, generate_unbounded};
 use crate::disk::FaultKind;
+use crate::generate::{Fault, STORM, generate_with, plan_of_seed};
 use crate::model;
 use crate::model::plan::action_text::cluster_actions;
 use crate::model::plan::store_op_text::store_actions;
-use crate::model::plan::{Action, Heal, Side, Step, StoreOp, Target, generate};
+use crate::model::plan::{Action, Heal, Side, Step, StoreOp, Target};
 
 /// The names of the `known` actions that are not among the `drawn` ones.
 fn never_drawn(known: &[model::Action], drawn: &BTreeSet<&str>) -> BTreeSet<&'static str> {
@@ -24,7 +24,7 @@ fn never_drawn(known: &[model::Action], drawn: &BTreeSet<&str>) -> BTreeSet<&'st
 fn a_drawn_plan_of_repair_or_serving_is_read_back_from_its_text() {
     for scenario in ["repair", "serving"] {
         for seed in 0..2000 {
-            let plan = generate_full(scenario, seed, false).unwrap();
+            let plan = plan_of_seed(scenario, seed, false).unwrap();
             assert_eq!(plan.to_string().parse(), Ok(plan), "{scenario} {seed}");
         }
     }
@@ -69,7 +69,11 @@ fn a_drawn_plan_for_one_store_reads_back() {
         let plan = drawn("store", seed);
         assert!((30..150).contains(&plan.steps.len()), "seed {seed}");
         assert_eq!(plan.to_string().parse(), Ok(plan.clone()), "seed {seed}");
-        assert_eq!(generate("store", seed), Ok(plan.clone()), "seed {seed}");
+        assert_eq!(
+            plan_of_seed("store", seed, false),
+            Ok(plan.clone()),
+            "seed {seed}"
+        );
         names.extend(plan.steps.iter().map(|step| step.action.name()));
     }
     assert_eq!(never_drawn(&store_actions(), &names), BTreeSet::new());
@@ -218,7 +222,7 @@ fn unbounded_plans_damage_disks() {
     let mut harmed = 0;
     for scenario in SCENARIOS {
         for seed in 0..30 {
-            let plan = generate_unbounded(scenario, seed).unwrap();
+            let plan = plan_of_seed(scenario, seed, true).unwrap();
             assert_eq!(plan.cluster.heal, Heal::Nobody);
             let harms = |step: &Step| matches!(step.action, Action::Damage { .. });
             harmed += usize::from(plan.steps.iter().any(harms));
@@ -227,13 +231,16 @@ fn unbounded_plans_damage_disks() {
     }
     // In the remaining plans, the first damage would come after the end of the run.
     assert!(harmed > 120, "{harmed} of 150 plans");
-    assert_eq!(generate_unbounded("store", 1), generate("store", 1));
+    assert_eq!(
+        plan_of_seed("store", 1, true),
+        plan_of_seed("store", 1, false)
+    );
 }
 
 #[test]
 fn a_single_member_has_faults_but_no_partitions() {
     for seed in 0..200 {
-        let plan = generate_for("register", 1, seed);
+        let plan = generate_with("register", true, 1, seed, Fault::DEFAULT);
         let cuts = |step: &Step| matches!(step.action, Action::Partition { .. });
         assert!(!plan.steps.is_empty(), "seed {seed}");
         assert!(!plan.steps.iter().any(cuts), "seed {seed}");
@@ -242,7 +249,7 @@ fn a_single_member_has_faults_but_no_partitions() {
 
 #[test]
 fn unknown_scenarios_are_named() {
-    let error = generate("raft-4", 0).unwrap_err().to_string();
+    let error = plan_of_seed("raft-4", 0, false).unwrap_err().to_string();
     let expected = "unknown scenario `raft-4`; plans can be drawn for: raft-3, raft-5, \
                     membership-5, swarm, serving, repair, dense, storm-5, store, member-store, figure-8";
     assert!(error.starts_with(expected), "{error}");

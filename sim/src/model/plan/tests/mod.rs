@@ -9,7 +9,8 @@ mod text;
 use proptest::prelude::*;
 use proptest::sample;
 
-use super::{Plan, STORIES, generate as generate_plan};
+use super::{Plan, STORIES};
+use crate::generate::plan_of_seed;
 
 const SCENARIOS: [&str; 5] = ["raft-3", "raft-5", "membership-5", "swarm", "storm-5"];
 
@@ -54,7 +55,7 @@ s33 cut keep=none
 s34 crash op=sync_dir nth=1 point=mid keep=none";
 
 fn drawn(scenario: &str, seed: u64) -> Plan {
-    generate_plan(scenario, seed).unwrap()
+    plan_of_seed(scenario, seed, false).unwrap()
 }
 
 fn plan() -> impl Strategy<Value = Plan> {

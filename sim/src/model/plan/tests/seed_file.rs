@@ -1,6 +1,8 @@
 //! Tests the parser of *seed files* (TOML: a plan and its expected verdicts). The helpers are in
 //! `mod.rs`: `plan()` generates plans, and `apply` damages a text with random `edit()`s.
 
+use std::str::FromStr;
+
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
@@ -16,24 +18,20 @@ proptest! {
         about in "\\PC{0,40}",
         mutant in option::of("[a-z'\"\\\\-]{1,12}"),
     ) {
-        let file = SeedFile {
-            about,
-            expect: vec![
+        let expect = vec![
                 Expectation { mutant, verdict: Verdict::Fail(Invariant::AckedDurable) },
-                Expectation { mutant: Some("UP".to_string()), verdict: Verdict::Vacuous },
-            ],
-            plan,
-        };
-        prop_assert_eq!(SeedFile::parse(&file.to_string()), Ok(file));
+                Expectation { mutant: Some("UP".to_string()), verdict: Verdict::Vacuous }];
+        let file = SeedFile::new(about, expect, plan);
+        prop_assert_eq!(SeedFile::from_str(&file.to_string()), Ok(file));
     }
 
     #[test]
     fn damaged_seed_files_never_panic(plan in plan(), edits in vec(edit(), 1..6)) {
         let expect = vec![Expectation { mutant: None, verdict: Verdict::Pass }];
-        let file = SeedFile { about: "x".to_string(), expect, plan };
+        let file = SeedFile::new("x".to_string(), expect, plan);
         let text = apply(&file.to_string(), &edits);
-        match SeedFile::parse(&text) {
-            Ok(file) => prop_assert_eq!(SeedFile::parse(&file.to_string()), Ok(file)),
+        match SeedFile::from_str(&text) {
+            Ok(file) => prop_assert_eq!(SeedFile::from_str(&file.to_string()), Ok(file)),
             Err(e) => prop_assert!(!e.to_string().contains('\n'), "{}", e),
         }
     }
@@ -41,7 +39,7 @@ proptest! {
 
 #[track_caller]
 fn assert_refused(text: &str, expected: &str) {
-    assert_eq!(SeedFile::parse(text).unwrap_err().to_string(), expected);
+    assert_eq!(text.parse::<SeedFile>().unwrap_err().to_string(), expected);
 }
 
 #[test]
@@ -49,7 +47,7 @@ fn refusals_of_seed_files() {
     let plan = "plan = '''\nplan 1\nscenario raft-3\ns1 evict n1\n'''\n";
     let pass = "about = ''\nexpect = [{ verdict = 'pass' }]\n";
     let whole = format!("{pass}{plan}");
-    assert!(SeedFile::parse(&whole).is_ok());
+    assert!(SeedFile::from_str(&whole).is_ok());
 
     // Lines are counted in the file, however the string with the plan is written.
     assert_refused(&whole.replace(" n1", ""), "line 6: target is missing");
@@ -127,12 +125,14 @@ seed 0x51f0
 s7 @900 crash n1 op=rename:snapshot nth=1 point=after down=500
 '''
 "#;
-    assert_eq!(SeedFile::parse(text).unwrap().to_string(), text);
+    assert_eq!(text.parse::<SeedFile>().unwrap().to_string(), text);
 }
 
 #[test]
 fn a_bare_plan_is_expected_to_pass() {
-    let file = SeedFile::parse("# why\nplan 1\nscenario raft-3\ns1 evict n1").unwrap();
+    let file = "# why\nplan 1\nscenario raft-3\ns1 evict n1"
+        .parse::<SeedFile>()
+        .unwrap();
     let pass = Expectation {
         mutant: None,
         verdict: Verdict::Pass,
@@ -145,7 +145,7 @@ fn a_bare_plan_is_expected_to_pass() {
 fn a_rewritten_file_keeps_its_coverage_points() {
     let text = "about = 'a'\nexpect = [{ verdict = 'pass' }]\nreaches = ['torn-tail']\n\
                 plan = \"plan 1\\nscenario store\"";
-    let file: crate::model::plan::seed_file::FullSeedFile = text.parse().unwrap();
+    let file: SeedFile = text.parse().unwrap();
     assert!(file.to_string().contains("torn-tail"), "{file}");
 }
 
@@ -156,9 +156,7 @@ fn names_are_taken_as_the_options_take_them() {
             "about = 'x'\nexpect = [{{ mutant = '{mutant}', verdict = 'pass' }}]\n\
              plan = '''\nplan 4\nscenario {scenario}\ndisk profile={profile}\n'''"
         );
-        text.parse::<crate::model::StoredPlan>()
-            .unwrap()
-            .to_string()
+        text.parse::<crate::model::SeedFile>().unwrap().to_string()
     };
     assert_eq!(
         read("Ack-Before-Sync", "Raft-5", "Ext4"),

@@ -343,16 +343,15 @@ fn refusals_of_store_steps() {
 
 #[test]
 fn the_section_node_needs_version_2_and_a_cluster_of_the_engine() {
-    use crate::model::plan::FullPlan;
     let text = "plan 2\nscenario raft-3\nseed 0x0\nnode plain backlog_max=4 apply_us=9\n";
-    let mut plan: FullPlan = text.parse().unwrap();
+    let mut plan: Plan = text.parse().unwrap();
     assert_eq!(plan.to_string(), text.replace("plan 2", "plan 3"));
     assert_eq!(plan.to_string().parse().as_ref(), Ok(&plan));
     plan.node = Default::default();
     assert_eq!(plan.to_string(), "plan 1\nscenario raft-3\nseed 0x0\n");
-    assert_eq!("plan 2\nscenario raft-3".parse(), Ok(plan.base));
+    assert_eq!("plan 2\nscenario raft-3".parse(), Ok(plan));
 
-    let refusal = |text: &str| text.parse::<FullPlan>().unwrap_err().to_string();
+    let refusal = |text: &str| text.parse::<Plan>().unwrap_err().to_string();
     assert_eq!(
         refusal(&text.replace("plan 2", "plan 1")),
         "line 4: a section is `node`; allowed: only after the line `plan 2`"
@@ -360,26 +359,20 @@ fn the_section_node_needs_version_2_and_a_cluster_of_the_engine() {
     for text in ["node plain\nscenario store", "scenario store\nnode plain"] {
         assert!(refusal(&format!("plan 2\n{text}")).ends_with("for a cluster of the engine"));
     }
-    // Dropping the section would give another run.
-    let base_only = text.parse::<Plan>().unwrap_err().to_string();
-    assert!(base_only.contains("only in a `FullPlan`"), "{base_only}");
 }
 
 #[test]
 fn version_3_has_the_nodes_of_the_server() {
-    use crate::model::plan::{FullPlan, NodeSetup};
+    use crate::model::plan::NodeSetup;
     let text = "plan 3\nscenario raft-3\nseed 0x0\n";
-    let plan: FullPlan = text.parse().unwrap();
+    let plan: Plan = text.parse().unwrap();
     let node = NodeSetup {
         lends_reads: false,
         ..NodeSetup::server()
     };
     assert_eq!((plan.node, &*plan.to_string()), (node, text));
 
-    // A `Plan` would run on other nodes.
-    let base_only = text.parse::<Plan>().unwrap_err().to_string();
-    assert!(base_only.contains("only in a `FullPlan`"), "{base_only}");
-    let older = "plan 2\nscenario raft-3\nnode sessions_max=1".parse::<FullPlan>();
+    let older = "plan 2\nscenario raft-3\nnode sessions_max=1".parse::<Plan>();
     assert!(older.unwrap_err().to_string().contains("unknown key"));
     let store: Plan = "plan 3\nscenario store".parse().unwrap();
     assert_eq!(store.to_string(), "plan 1\nscenario store\nseed 0x0\n");

@@ -11,10 +11,10 @@ use afterimage_engine::{Event, Index, Phase, Role};
 use super::super::TraceEvent;
 use super::super::sometimes::{LABELS, Sometimes};
 use crate::check::testing::*;
-use crate::compat::modules::run::RunOptions;
 use crate::disk::{CrashPoint, CrashReport, FaultKind, OpKind, OpOutcome};
 use crate::execute::single;
 use crate::model::Plan;
+use crate::model::run::RunOptions;
 
 /// Checks that exactly these labels are reached, once each.
 #[track_caller]

@@ -1,5 +1,6 @@
 //! What the caller of a simulated run chooses besides the plan: a bug to plant, and what to keep.
 
+pub use crate::model::memory::{RunMemory, TooLarge, TraceSink};
 use crate::model::mutants::MutantInfo;
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -68,6 +69,12 @@ impl RunOptions {
             mutant,
             ..RunOptions::default()
         }
+    }
+
+    /// These options, and a power cut loses nothing.
+    pub fn keeping_all_writes(mut self) -> Self {
+        self.safeguard = Some(Safeguard::NothingLost);
+        self
     }
 
     /// These options, and the trace is kept as text.
