@@ -8,7 +8,7 @@ use afterimage_history::__private::DataModel;
 
 use super::{VariableSources, VariableValues};
 use crate::known::KnownText;
-use crate::model::{AdapterSetup, FaultClass, GuestRole, Runbook};
+use crate::model::{AdapterSetup, FaultClass, GuestRole, Runbook, index_of};
 
 #[derive(Debug)]
 pub struct ClusterFile {
@@ -111,7 +111,7 @@ impl ClusterFile {
     }
 
     pub fn host_of(&self, id: NodeId) -> &Host {
-        &self.hosts[id.0 as usize - 1]
+        &self.hosts[index_of(id)]
     }
 
     pub fn is_helper(&self, node: NodeId) -> bool {

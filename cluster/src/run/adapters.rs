@@ -1,30 +1,32 @@
 //! Runs the workload through adapters: paces their operations, times them out, starts them again, and
 //! has them make the final reads. `generate/requests.rs` chooses the operations.
 
+mod adapter;
 mod floods;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::mem;
-use std::process::ExitStatus;
+use std::sync::Arc;
 
-use afterimage_disk::rng::{SimRng, hash};
+use afterimage_disk::rng::SimRng;
 use afterimage_engine::NodeId;
 use afterimage_history::__private::DataModel;
 use afterimage_history::Done;
 use afterimage_sim::__private::Plan;
-use serde_json::Value;
+use afterimage_sim::__private::external::StepNote;
 
-use self::floods::Flood;
+use self::adapter::{Adapter, Purpose};
+pub(super) use self::floods::Flood;
 use super::adapter_lines::{Answer, Sent};
 use super::copies::CopyWatch;
-use super::guests::RESTART_US;
+use super::guest::RESTART_US;
 use super::padding::Padding;
-use super::recovery::{SETTLE_US, Stage};
+use super::stage::{SETTLE_US, Stage};
+use super::surroundings::{ProgramWorld, REVIEW_EVERY_US};
 use super::workload::Origin;
-use super::{ProgramRun, REVIEW_EVERY_US};
 use crate::file::ClusterFile;
 use crate::generate::requests::{Request, Requests};
-use crate::model::{AdapterSetup, GapKind, GuestRole, LineKind, RunGaps, excerpt};
+use crate::model::{AdapterSetup, GapKind, GuestRole, RunGaps};
 
 /// A final read of a whole set, queue or log gets so many times the timeout.
 const WHOLE_READ_TIMEOUTS: u64 = 4;
@@ -35,83 +37,76 @@ const SPREAD_LOG2_MAX: u64 = 12;
 /// While the plan waits for more writes than this, an adapter hardly pauses after a success.
 const RUSH_WRITES: u64 = 8;
 const RUSH_PAUSE_US_MAX: u64 = 4000;
-const REQUEST_CHARS_MAX: usize = 200;
-const ANSWER_CHARS_MAX: usize = 400;
+/// The pause before an adapter that has exited starts again doubles so many times.
+const RESTART_DOUBLINGS_MAX: u32 = 4;
 
-/// Why a request is made.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Purpose {
-    Load,
-    /// A read that shows whether the copies agree yet.
-    Poll,
-    /// A final read that some adapter must get through.
-    Required,
-    /// A final read that its node must answer. The adapter repeats it until then.
-    Owed,
-    /// A final read that this adapter tries once.
-    Optional,
+/// What the run must do for an adapter whose time has come.
+pub(super) enum AdapterTask {
+    Send(Outgoing),
+    /// The run calls [`Adapters::flood_write`] for each of its requests.
+    Flood(Flood),
+    /// It has not answered in time, and starts again after `wait_us`.
+    Replace {
+        wait_us: u64,
+    },
 }
 
-impl Purpose {
-    fn is_final(self) -> bool {
-        matches!(self, Purpose::Required | Purpose::Owed | Purpose::Optional)
+/// A request that is now open.
+pub(super) struct Outgoing {
+    /// Its invocation, for the history.
+    pub entry: String,
+    pub origin: Origin,
+    /// What the adapter reads.
+    pub line: String,
+}
+
+/// A request that has ended. The run adds it to the history, and then calls [`Adapters::follow`].
+pub(super) struct Completed {
+    sent: Sent,
+    purpose: Purpose,
+    answer: Answer,
+}
+
+impl Completed {
+    pub fn entry(&self) -> String {
+        self.sent.entry(Some(&self.answer))
+    }
+
+    pub fn origin(&self) -> Origin {
+        origin(&self.sent, self.purpose)
+    }
+
+    pub fn key(&self) -> Option<String> {
+        self.sent.request.key_name()
+    }
+
+    /// The node and the result, if this is a final read.
+    pub fn final_read(&self) -> Option<(NodeId, Done)> {
+        let node = NodeId(self.sent.node.into());
+        self.purpose.is_final().then_some((node, self.answer.done))
+    }
+
+    /// The last write gets time to spread, and each final read has the whole `recovery_limit`.
+    pub fn last_reads_restart_us(&self, now_us: u64) -> Option<u64> {
+        match self.purpose {
+            Purpose::Load => Some(now_us + SETTLE_US),
+            _ => (self.answer.done == Done::Ok).then_some(now_us),
+        }
     }
 }
 
-struct Adapter {
-    id: NodeId,
-    nodes: Vec<u8>,
-    /// By their IDs. Only a flood has more than one.
-    open: BTreeMap<u64, (Sent, Purpose)>,
-    /// It begins once no request is open.
-    next_flood: Option<Flood>,
-    /// The timeout of the open requests, or else the time of the next request.
-    due_us: u64,
-    /// How often it has exited since its last answer.
-    exits: u32,
-    optional_reads: VecDeque<Request>,
-    owed_reads: VecDeque<Request>,
-    /// Its latest operation did not succeed.
-    is_failing: bool,
-    has_failed_last_read: bool,
-    /// A read of a key from before the end of the faults, until it succeeds. The load seldom asks for those.
-    read_to_repeat: Option<Request>,
-    /// It is drawn once for each outage of the adapter's node.
-    only_reads: Option<bool>,
-}
-
-impl Adapter {
-    fn is_busy(&self) -> bool {
-        !self.open.is_empty()
-    }
-
-    /// Returns the ID of the request too. The error completes "a bad answer".
-    fn read_answer(&self, line: &str, model: DataModel) -> Result<(u64, Answer), String> {
-        let Some((first, _)) = self.open.values().next() else {
-            return Err("without a request".to_owned());
-        };
-        let about = |sent: &Sent, why: String| {
-            let request = excerpt(sent.line().trim_end(), REQUEST_CHARS_MAX);
-            format!("to {request} ({why})")
-        };
-        let fields: Value =
-            serde_json::from_str(line).map_err(|it| about(first, it.to_string()))?;
-        let sent = match fields["id"].as_u64().and_then(|id| self.open.get(&id)) {
-            _ if first.id == 0 => first,
-            Some((sent, _)) => sent,
-            None => {
-                return Err(about(
-                    first,
-                    "it lacks the `id` of an open request".to_owned(),
-                ));
-            }
-        };
-        let answer = sent.answer(fields, model).map_err(|why| about(sent, why))?;
-        Ok((sent.id, answer))
-    }
+/// The numbers of the nodes that the final reads must ask.
+pub(super) struct LastReads {
+    /// Each must answer one, once their copies agree.
+    pub copies: Vec<u8>,
+    /// They are asked for each key, because a flipped bit may be in any.
+    pub damaged: Vec<u8>,
+    /// Each must answer for all data.
+    pub readers: Vec<u8>,
 }
 
 pub(super) struct Adapters {
+    cluster: Arc<ClusterFile>,
     setup: AdapterSetup,
     model: DataModel,
     requests: Requests,
@@ -130,26 +125,15 @@ pub(super) struct Adapters {
 
 impl Adapters {
     /// A plan may use fewer adapters than the file has, so that the shrinker can remove some.
-    pub fn new(cluster: &ClusterFile, plan: &Plan) -> Option<Self> {
+    pub fn new(cluster: &Arc<ClusterFile>, plan: &Plan) -> Option<Self> {
         let (setup, model) = (cluster.adapters.as_ref()?, cluster.model?);
         let machines = (1..).map(NodeId).zip(&cluster.machines);
         let ids = machines.filter_map(|(id, role)| role.is_client().then_some(id));
         let ids = Vec::from_iter(ids.take(plan.workload.clients as usize));
-        let idle = |(index, id): (usize, &NodeId)| Adapter {
-            id: *id,
-            nodes: setup.nodes_of(index, ids.len()),
-            open: BTreeMap::new(),
-            next_flood: None,
-            due_us: 0,
-            exits: 0,
-            optional_reads: VecDeque::new(),
-            owed_reads: VecDeque::new(),
-            is_failing: false,
-            has_failed_last_read: false,
-            read_to_repeat: None,
-            only_reads: None,
-        };
+        let idle =
+            |(index, id): (usize, &NodeId)| Adapter::new(*id, setup.nodes_of(index, ids.len()));
         Some(Adapters {
+            cluster: cluster.clone(),
             setup: setup.clone(),
             model,
             requests: Requests::new(model, &setup.operations, plan),
@@ -173,8 +157,18 @@ impl Adapters {
     }
 
     fn adapter(&mut self, id: NodeId) -> &mut Adapter {
-        let found = self.each.iter_mut().find(|it| it.id == id);
-        found.expect("it is an adapter")
+        find(&mut self.each, id)
+    }
+
+    /// `None` if the machine is no adapter.
+    pub fn due_us(&self, id: NodeId) -> Option<u64> {
+        Some(self.get(id)?.due_us)
+    }
+
+    /// The node whose partitions this machine shares, if it is an adapter beside a node.
+    pub fn node_beside(&self, id: NodeId) -> Option<NodeId> {
+        let adapter = self.get(id).filter(|_| self.setup.is_beside_nodes)?;
+        Some(NodeId(adapter.nodes[0].into()))
     }
 
     pub fn note_restart(&mut self) {
@@ -209,9 +203,12 @@ impl Adapters {
         }
     }
 
-    /// Each of the nodes in `copies` must answer one, once they agree. The `damaged` nodes are asked for
-    /// each key, because a flipped bit may be in any. The `readers` must each answer for all data.
-    pub fn begin_last_reads(&mut self, copies: &[u8], damaged: &[u8], readers: &[u8]) {
+    pub fn begin_last_reads(&mut self, nodes: &LastReads) {
+        let LastReads {
+            copies,
+            damaged,
+            readers,
+        } = nodes;
         if let Some(watch) = self.copies.as_mut().filter(|_| !copies.is_empty()) {
             watch.begin(copies);
             let reads = copies.iter().map(|node| self.requests.read_of_copy(*node));
@@ -286,264 +283,225 @@ impl Adapters {
             _ => self.unsuccessful.push(f),
         }
     }
-}
 
-impl ProgramRun {
-    pub fn is_adapter(&self, id: NodeId) -> bool {
-        self.adapter_due_us(id).is_some()
-    }
-
-    pub fn adapter_due_us(&self, id: NodeId) -> Option<u64> {
-        Some(self.adapters.as_ref()?.get(id)?.due_us)
-    }
-
-    /// The machine whose partitions this machine shares.
-    pub fn side_of(&self, id: NodeId) -> NodeId {
-        if self.guests[id.0 as usize - 1].role.is_helper() {
-            return self.best_linked_node();
-        }
-        let adapters = self.adapters.as_ref().filter(|it| it.setup.is_beside_nodes);
-        let adapter = adapters.and_then(|it| it.get(id));
-        adapter.map_or(id, |it| NodeId(it.nodes[0].into()))
-    }
-
-    /// A node of the largest side of a partition. The seed decides between equal sides.
-    fn best_linked_node(&self) -> NodeId {
-        let (net, seed) = (&self.world.net, self.world.plan.seed);
-        let rank = |node: &NodeId| {
-            let is_linked = |peer: &NodeId| !net.is_cut(*node, *peer) && !net.is_cut(*peer, *node);
-            (
-                self.world.active().filter(is_linked).count(),
-                hash(&[seed, node.0]),
-            )
+    /// It replaces a flood that still waits for the same adapter.
+    pub fn queue_flood(&mut self, flood: Flood, now_us: u64) -> StepNote {
+        let node = flood.node;
+        let mut adapters = self.each.iter_mut();
+        let Some(adapter) = adapters.find(|adapter| adapter.nodes.contains(&node)) else {
+            return StepNote::Skipped(format!("n{node} takes no clients"));
         };
-        self.world.active().max_by_key(rank).unwrap_or(NodeId(1))
-    }
-}
-
-impl ProgramRun {
-    fn adapters(&mut self) -> &mut Adapters {
-        let adapters = self.adapters.as_mut();
-        adapters.expect("the cluster has adapters")
-    }
-
-    /// Comes before each run of a machine.
-    pub(super) fn drive_adapter(&mut self, id: NodeId) {
-        let now_us = self.world.now_us;
-        let due_us = self.adapter_due_us(id);
-        if due_us.is_none_or(|us| us > now_us) || self.guest(id).started_us.is_none() {
-            return;
+        adapter.next_flood = Some(flood);
+        if !adapter.is_busy() {
+            adapter.due_us = now_us;
         }
-        if self.adapters().adapter(id).is_busy() {
-            self.replace_adapter(id, "no answer in time".to_owned(), REPLACE_US);
-        } else if let Some(flood) = self.adapters().adapter(id).next_flood.take() {
-            self.begin_flood(id, &flood);
-        } else if let Some(resumes_us) = self.awaited_resumption(id) {
+        StepNote::Done(format!("n{node}: a flood is due"))
+    }
+
+    pub fn flood_write(
+        &mut self,
+        id: NodeId,
+        flood: Flood,
+        request_id: u64,
+        world: &ProgramWorld,
+    ) -> Outgoing {
+        let request = self.requests.write_of_flood().at(flood.node);
+        self.open(id, request_id, request, Purpose::Load, world)
+    }
+
+    /// Call this before each turn of a machine whose program runs.
+    pub fn next_task(
+        &mut self,
+        id: NodeId,
+        world: &ProgramWorld,
+        stage: Stage,
+    ) -> Option<AdapterTask> {
+        let now_us = world.now_us;
+        if self.due_us(id)? > now_us {
+            return None;
+        }
+        let adapter = self.adapter(id);
+        if adapter.is_busy() {
+            Some(AdapterTask::Replace {
+                wait_us: REPLACE_US,
+            })
+        } else if let Some(flood) = adapter.next_flood.take() {
+            Some(AdapterTask::Flood(flood))
+        } else if let Some(resumes_us) = adapter.awaited_resumption(world) {
             // The end of the faults may cut the pause short.
-            self.adapters().adapter(id).due_us = resumes_us.min(now_us + REVIEW_EVERY_US);
-        } else if let Some((request, purpose)) = self.choose_request(id) {
-            self.ask_adapter(id, 0, request, purpose);
+            adapter.due_us = resumes_us.min(now_us + REVIEW_EVERY_US);
+            None
+        } else if let Some((request, purpose)) = self.choose_request(id, world, stage) {
+            Some(AdapterTask::Send(self.open(id, 0, request, purpose, world)))
         } else {
-            self.adapters().adapter(id).due_us = now_us + REVIEW_EVERY_US;
+            self.adapter(id).due_us = now_us + REVIEW_EVERY_US;
+            None
         }
     }
 
-    fn only_node_of(&mut self, id: NodeId) -> Option<NodeId> {
-        match self.adapters().adapter(id).nodes[..] {
-            [node] => Some(NodeId(node.into())),
-            _ => None,
-        }
-    }
-
-    /// A request for a paused node is mostly sent just before it goes on. A read then begins after the
-    /// successor's writes, and no client has given up yet.
-    fn awaited_resumption(&mut self, id: NodeId) -> Option<u64> {
-        let node = self.only_node_of(id)?;
-        let until_us = self.world.machine(node).paused_until_us;
-        // The request may need a new connection first.
-        let send_us = until_us.saturating_sub(8 * self.world.plan.net.latency_us_max);
-        let is_patient = !hash(&[self.world.plan.seed, until_us]).is_multiple_of(4);
-        (send_us > self.world.now_us && is_patient).then_some(send_us)
-    }
-
-    /// A write at a node that is cut off hangs, and no read would then show whether the node is stale.
-    /// So in half of such outages, the adapter only reads.
-    fn only_reads(&mut self, id: NodeId) -> bool {
-        let Some(node) = self.only_node_of(id) else {
-            return false;
-        };
-        let is_apart = self.world.machine(node).paused_until_us > self.world.now_us
-            || (self.world.ids().into_iter())
-                .filter(|peer| *peer != node)
-                .all(|peer| self.world.net.is_disturbed((peer, node)))
-                && self.world.ids().len() > 1;
-        let adapters = self.adapters();
-        let draw = adapters.rng.below(2) == 0;
-        let choice = &mut adapters.adapter(id).only_reads;
-        *choice = is_apart.then(|| choice.unwrap_or(draw));
-        *choice == Some(true)
-    }
-
-    fn choose_request(&mut self, id: NodeId) -> Option<(Request, Purpose)> {
-        let (now_us, stage) = (self.world.now_us, self.stage);
-        let only_reads = self.only_reads(id);
-        let adapters = self.adapters();
+    fn choose_request(
+        &mut self,
+        id: NodeId,
+        world: &ProgramWorld,
+        stage: Stage,
+    ) -> Option<(Request, Purpose)> {
+        let adapter = find(&mut self.each, id);
+        let only_reads = adapter.decide_to_only_read(world, &mut self.rng);
         match stage {
-            Stage::Faults if only_reads && let Some(read) = adapters.requests.fresh_read() => {
+            Stage::Faults if only_reads && let Some(read) = self.requests.fresh_read() => {
                 Some((read, Purpose::Load))
             }
             Stage::Recovering { .. }
-                if adapters.adapter(id).read_to_repeat.is_some() && adapters.rng.below(2) == 0 =>
+                if adapter.read_to_repeat.is_some() && self.rng.below(2) == 0 =>
             {
-                Some((adapters.adapter(id).read_to_repeat.take()?, Purpose::Load))
+                Some((adapter.read_to_repeat.take()?, Purpose::Load))
             }
             Stage::Starting | Stage::Faults | Stage::Recovering { .. } => {
-                Some((adapters.requests.next(), Purpose::Load))
+                Some((self.requests.next(), Purpose::Load))
             }
             Stage::LastReads { since_us }
-                if now_us >= since_us && !adapters.has_open(Purpose::Load) =>
+                if world.now_us >= since_us && !self.has_open(Purpose::Load) =>
             {
-                if let Some(watch) = (adapters.copies.as_mut()).filter(|it| it.is_waiting(now_us)) {
-                    let node = watch.take_due_node(now_us)?;
-                    return Some((adapters.requests.read_of_copy(node), Purpose::Poll));
-                }
-                if let Some(request) = adapters.adapter(id).owed_reads.pop_front() {
-                    return Some((request, Purpose::Owed));
-                }
-                // A read that hangs at a node which does not serve would hold up the end.
-                let is_fit = |it: &Adapter| !it.is_failing && it.open.is_empty();
-                let gives_way = adapters.adapter(id).is_failing && adapters.each.iter().any(is_fit);
-                match adapters.adapter(id).optional_reads.pop_front() {
-                    Some(request) => Some((request, Purpose::Optional)),
-                    None if gives_way => None,
-                    None => Some((adapters.required_reads.pop_front()?, Purpose::Required)),
-                }
+                self.choose_last_read(id, world.now_us)
             }
             Stage::LastReads { .. } | Stage::Ending => None,
         }
     }
 
-    fn ask_adapter(&mut self, id: NodeId, request_id: u64, mut request: Request, purpose: Purpose) {
-        let now_us = self.world.now_us;
-        let nodes = self.adapters().adapter(id).nodes.clone();
-        let nodes = self.prefer_switched_on(nodes);
-        let node = (request.node).unwrap_or_else(|| *self.adapters().rng.pick(&nodes));
+    fn choose_last_read(&mut self, id: NodeId, now_us: u64) -> Option<(Request, Purpose)> {
+        if let Some(watch) = (self.copies.as_mut()).filter(|watch| watch.is_waiting(now_us)) {
+            let node = watch.take_due_node(now_us)?;
+            return Some((self.requests.read_of_copy(node), Purpose::Poll));
+        }
+        if let Some(request) = self.adapter(id).owed_reads.pop_front() {
+            return Some((request, Purpose::Owed));
+        }
+        // A read that hangs at a node which does not serve would hold up the end.
+        let is_fit = |other: &Adapter| !other.is_failing && other.open.is_empty();
+        let gives_way = self.adapter(id).is_failing && self.each.iter().any(is_fit);
+        match self.adapter(id).optional_reads.pop_front() {
+            Some(request) => Some((request, Purpose::Optional)),
+            None if gives_way => None,
+            None => Some((self.required_reads.pop_front()?, Purpose::Required)),
+        }
+    }
+
+    fn open(
+        &mut self,
+        id: NodeId,
+        request_id: u64,
+        mut request: Request,
+        purpose: Purpose,
+        world: &ProgramWorld,
+    ) -> Outgoing {
+        let nodes = self.adapter(id).preferred_nodes(world);
+        let node = request.node.unwrap_or_else(|| *self.rng.pick(&nodes));
         if purpose == Purpose::Load {
-            self.adapters().requests.continue_at(node, &mut request);
+            self.requests.continue_at(node, &mut request);
         }
         let sent = Sent {
             host: self.cluster.host_of(NodeId(node.into())).names[0].clone(),
             node,
             request,
             id: request_id,
-            padding: Padding::new(self.world.plan.seed, self.adapters().setup.value_bytes),
+            padding: Padding::new(world.plan.seed, self.setup.value_bytes),
         };
-        let adapters = self.adapters();
         let timeout_us = match purpose {
-            Purpose::Load => adapters.setup.timeout_ms * 1000,
-            _ => adapters.last_read_timeout_us(),
+            Purpose::Load => self.setup.timeout_ms * 1000,
+            _ => self.last_read_timeout_us(),
         };
-        self.add_to_history(id, &sent.entry(None), origin(&sent, purpose));
-        self.guest(id).machine.write_input(now_us, &sent.line());
-        let adapter = self.adapters().adapter(id);
+        let outgoing = Outgoing {
+            entry: sent.entry(None),
+            origin: origin(&sent, purpose),
+            line: sent.line(),
+        };
+        let adapter = self.adapter(id);
         adapter.open.insert(request_id, (sent, purpose));
-        adapter.due_us = now_us + timeout_us;
+        adapter.due_us = world.now_us + timeout_us;
+        outgoing
     }
 
-    pub(super) fn take_answer(&mut self, id: NodeId, line: &str) {
-        let adapters = self.adapters();
-        let model = adapters.model;
-        let adapter = adapters.adapter(id);
+    /// The error completes "a bad answer".
+    pub fn take_answer(&mut self, id: NodeId, line: &str) -> Result<Completed, String> {
+        let adapter = find(&mut self.each, id);
         adapter.exits = 0;
-        match adapter.read_answer(line, model) {
-            Ok((request_id, answer)) => self.end_request(id, request_id, &answer),
-            Err(why) => {
-                let why = format!(
-                    "{} has given a bad answer {why}: {line}",
-                    self.guest(id).role
-                );
-                self.is_trustworthy = false;
-                self.refuse_setup(excerpt(&why, ANSWER_CHARS_MAX), &[id]);
-            }
-        }
+        let (request_id, answer) = adapter.read_answer(line, self.model)?;
+        let open = adapter.open.remove(&request_id);
+        let (sent, purpose) = open.expect("the answer is to an open request");
+        Ok(Completed {
+            sent,
+            purpose,
+            answer,
+        })
     }
 
-    fn end_request(&mut self, id: NodeId, request_id: u64, answer: &Answer) {
-        let (now_us, done, value) = (self.world.now_us, answer.done, &answer.value);
-        let open = self.adapters().adapter(id).open.remove(&request_id);
-        let (sent, purpose) = open.expect("the caller has checked that");
-        self.add_to_history(id, &sent.entry(Some(answer)), origin(&sent, purpose));
-        if purpose.is_final() {
-            self.nodes.follow_final_read(NodeId(sent.node.into()), done);
+    /// Ends the first open request of an adapter that is gone, with an unknown result.
+    pub fn abandon_request(&mut self, id: NodeId) -> Option<Completed> {
+        let (_, (sent, purpose)) = self.adapter(id).open.pop_first()?;
+        let answer = sent.without_result(Done::Info);
+        Some(Completed {
+            sent,
+            purpose,
+            answer,
+        })
+    }
+
+    /// Returns the pause before the adapter starts again.
+    pub fn note_exit(&mut self, id: NodeId) -> u64 {
+        self.has_exited = true;
+        let adapter = self.adapter(id);
+        let wait_us = RESTART_US << adapter.exits.min(RESTART_DOUBLINGS_MAX);
+        adapter.exits += 1;
+        wait_us
+    }
+
+    /// Plans the adapter's next request. A key `is_old` once the faults have ended, if it was written
+    /// before that.
+    pub fn follow(&mut self, id: NodeId, completed: Completed, is_old: bool, world: &ProgramWorld) {
+        let Completed {
+            sent,
+            purpose,
+            answer,
+        } = completed;
+        let now_us = world.now_us;
+        let has_succeeded = answer.done == Done::Ok;
+        if is_old && sent.request.is_read() && !has_succeeded {
+            self.adapter(id).read_to_repeat = Some(sent.request.at(sent.node));
         }
-        let is_old = (sent.request.key_name()).is_some_and(|key| self.old_keys.contains(&key));
-        if self.healed_line.is_some() && is_old && sent.request.is_read() && done != Done::Ok {
-            self.adapters().adapter(id).read_to_repeat = Some(sent.request.at(sent.node));
-        }
-        let is_rushed = self.world.schedule.awaited_commits() > RUSH_WRITES;
-        let adapters = self.adapters();
-        adapters.requests.follow(&sent.request, done, value);
-        adapters.count(sent.request.f, done);
-        if done == Done::Ok {
-            let elements = adapters.requests.follow_success(sent.node, value);
-            if let Some(watch) = &mut adapters.copies {
+        self.requests
+            .follow(&sent.request, answer.done, &answer.value);
+        self.count(sent.request.f, answer.done);
+        if has_succeeded {
+            let elements = self.requests.follow_success(sent.node, &answer.value);
+            if let Some(watch) = &mut self.copies {
                 watch.follow(sent.node, &elements);
             }
         }
-        let is_reading_on = purpose != Purpose::Load && done == Done::Ok;
-        let due_us = if is_reading_on {
+        let is_rushed = world.schedule.awaited_commits() > RUSH_WRITES;
+        let due_us = if purpose != Purpose::Load && has_succeeded {
             now_us
-        } else if (is_rushed || adapters.requests.is_urgent()) && done == Done::Ok {
-            now_us + adapters.rng.between(1, RUSH_PAUSE_US_MAX)
+        } else if (is_rushed || self.requests.is_urgent()) && has_succeeded {
+            now_us + self.rng.between(1, RUSH_PAUSE_US_MAX)
         } else {
-            adapters.next_turn_us(now_us)
+            self.next_turn_us(now_us)
         };
-        let adapter = adapters.adapter(id);
-        adapter.is_failing = done != Done::Ok;
+        let adapter = find(&mut self.each, id);
+        adapter.is_failing = !has_succeeded;
         if !adapter.is_busy() {
             let has_flood = adapter.next_flood.is_some();
             adapter.due_us = if has_flood { now_us } else { due_us };
         }
-        if purpose.is_final() && done != Done::Ok {
+        if purpose.is_final() && !has_succeeded {
             adapter.has_failed_last_read = true;
             if purpose == Purpose::Owed {
                 adapter.owed_reads.push_back(sent.request);
             } else {
                 adapter.optional_reads.clear();
                 if purpose == Purpose::Required {
-                    adapters.required_reads.push_back(sent.request);
+                    self.required_reads.push_back(sent.request);
                 }
             }
         }
-        // The last write gets time to spread, and each final read has the whole `recovery_limit`.
-        if let Stage::LastReads { since_us } = &mut self.stage {
-            match purpose {
-                Purpose::Load => *since_us = now_us + SETTLE_US,
-                _ if is_reading_on => *since_us = now_us,
-                _ => {}
-            }
-        }
-    }
-
-    pub(super) fn adapter_exited(&mut self, id: NodeId, status: ExitStatus) {
-        let adapters = self.adapters();
-        adapters.has_exited = true;
-        let adapter = adapters.adapter(id);
-        let wait_us = RESTART_US << adapter.exits.min(4);
-        adapter.exits += 1;
-        self.replace_adapter(id, status.to_string(), wait_us);
-    }
-
-    fn replace_adapter(&mut self, id: NodeId, why: String, wait_us: u64) {
-        let note = format!("({why})");
-        self.trace_program(id, LineKind::Log, "log", || note.clone());
-        self.guest(id).log.push(note);
-        self.kill_guest(id);
-        while let Some((sent, _)) = self.adapters().adapter(id).open.values().next() {
-            let (request_id, answer) = (sent.id, sent.without_result(Done::Info));
-            self.end_request(id, request_id, &answer);
-        }
-        self.world.boot_in(id, wait_us);
     }
 }
 
@@ -552,4 +510,9 @@ fn origin(sent: &Sent, purpose: Purpose) -> Origin {
         is_final: purpose.is_final(),
         node: Some(GuestRole::Node(sent.node)),
     }
+}
+
+fn find(each: &mut [Adapter], id: NodeId) -> &mut Adapter {
+    let found = each.iter_mut().find(|adapter| adapter.id == id);
+    found.expect("it is an adapter")
 }

@@ -83,6 +83,8 @@ pub struct Composer {
     has_lost_command: bool,
     /// How long a command may take after the faults.
     limit_us: u64,
+    /// A command has ended on a node, or on a machine that talks to others.
+    pub has_tested: bool,
     pub gaps: RunGaps,
 }
 
@@ -110,6 +112,7 @@ impl Composer {
             has_started_work: false,
             has_lost_command: false,
             limit_us,
+            has_tested: false,
             gaps: RunGaps::default(),
             rng,
         };

@@ -1,4 +1,4 @@
-//! Carries out the step `crash_on_ack`, which waits for a write that is acknowledged too early.
+//! Aims the step `crash_on_ack`, which waits for a write that is acknowledged too early.
 //!
 //! A node can have a write on its disk only if it has written a file since the invocation, and has then synced
 //! that file. This needs no knowledge of the program's formats, and only aims a fault: the verdict still comes
@@ -7,16 +7,15 @@
 use std::collections::BTreeMap;
 use std::mem;
 
-use afterimage_disk::disk::{Fates, OpKind, OpOutcome, OpRecord};
+use afterimage_disk::disk::{OpKind, OpOutcome, OpRecord};
 use afterimage_engine::NodeId;
-use afterimage_sim::__private::Action;
 use afterimage_sim::__private::external::StepNote::{self, Described, Done, Skipped};
-use afterimage_sim::__private::external::world::{self, SimEvent};
 
-use super::{ProgramEvent, ProgramRun};
+use super::guests::Guests;
+use super::surroundings::ProgramWorld;
 
 /// The downtime of the nodes that lack the write.
-const RETURN_MS: u64 = 100;
+pub(super) const RETURN_MS: u64 = 100;
 
 /// How far a node's syncs have come. Its times are lengths of the history.
 #[derive(Default)]
@@ -75,83 +74,52 @@ pub(super) enum AckWatch {
     Spent,
 }
 
-impl ProgramRun {
-    pub(super) fn watch_acks(&mut self, step_index: usize) -> StepNote {
-        if self.cluster.cuts_only_minority {
-            return Skipped("the file limits power cuts to a minority".to_owned());
-        }
-        let watch = &mut self.ack_watch;
-        if matches!(watch, AckWatch::Spent) {
+impl AckWatch {
+    pub fn arm(&mut self, step_index: usize) -> StepNote {
+        if matches!(self, AckWatch::Spent) {
             return Skipped("a run has only one such power cut".to_owned());
         }
-        *watch = AckWatch::Armed(step_index);
+        *self = AckWatch::Armed(step_index);
         Done("power cut armed".to_owned())
     }
 
-    /// The write that was invoked in this line of the history has succeeded.
-    pub(super) fn review_ack(&mut self, invoked: usize) {
-        if let AckWatch::Armed(step_index) = self.ack_watch
-            && 2 * self.possible_holders(invoked).len() <= self.world.active().count()
-        {
-            self.ack_watch = AckWatch::Spent;
-            // The client's machine is still in the middle of its turn.
-            self.world.queue_in(
-                0,
-                ProgramEvent::CrashOnAck {
-                    step_index,
-                    invoked,
-                },
-            );
-        }
-    }
-
-    fn possible_holders(&self, invoked: usize) -> Vec<NodeId> {
-        let guests = &self.guests;
-        let has_synced = |id: &NodeId| guests[id.0 as usize - 1].syncs.synced >= invoked;
-        self.world.active().filter(has_synced).collect()
-    }
-
-    /// The nodes without the write must be able to go on alone, so all other faults end, and the plan waits.
-    pub(super) fn crash_on_ack(&mut self, step_index: usize, invoked: usize) {
-        let step = self.world.plan.steps[step_index].clone();
-        let Action::CrashOnAck { down_ms } = step.action else {
-            unreachable!("only this step watches the acknowledgements");
+    /// The write that was `invoked` in this line of the history has succeeded. Returns the place in the
+    /// plan of the step that must now cut the power.
+    pub fn review(
+        &mut self,
+        world: &ProgramWorld,
+        guests: &Guests,
+        invoked: usize,
+    ) -> Option<usize> {
+        let AckWatch::Armed(step_index) = *self else {
+            return None;
         };
-        if self.world.is_healed() {
-            return;
-        }
-        let (holders, nodes) = (
-            self.possible_holders(invoked),
-            Vec::from_iter(self.world.active()),
-        );
-        let (synced, all) = (holders.len(), nodes.len());
-        let note = Described(
-            format!("a write was acknowledged after a sync on {synced} of {all} nodes"),
-            format!(
-                "A write is acknowledged when only {synced} of {all} nodes seem to have synced it. So all nodes \
-                 lose power and their unsynced data, and the other faults end. The nodes without that sync start first."
-            ),
-        );
-        world::record_step(self, step.id, note);
-        self.world.credit_step(step_index);
-        self.restart_outage();
-        for begun in 0..self.world.schedule.begun {
-            world::mend(self, self.world.plan.steps[begun].id);
-        }
-        let back_us = self.world.now_us + down_ms * 1000;
-        self.world.queue.reschedule(|due_us, event| match event {
-            SimEvent::Boot(node) if holders.contains(node) => due_us.max(back_us),
-            _ => due_us,
-        });
-        self.world.delay_plan(down_ms);
-        for node in nodes {
-            self.world.machine(node).end_faults();
-            world::lose_power(self, node, Fates::Lose);
-            let is_holder = holders.contains(&node);
-            self.world
-                .boot_in(node, 1000 * if is_holder { down_ms } else { RETURN_MS });
-        }
+        let is_early = 2 * possible_holders(world, guests, invoked).len() <= world.active().count();
+        is_early.then(|| {
+            *self = AckWatch::Spent;
+            step_index
+        })
     }
+}
+
+/// The nodes that may have the write which was `invoked` in this line on their disks.
+pub(super) fn possible_holders(
+    world: &ProgramWorld,
+    guests: &Guests,
+    invoked: usize,
+) -> Vec<NodeId> {
+    let has_synced = |id: &NodeId| guests[*id].syncs.synced >= invoked;
+    world.active().filter(has_synced).collect()
+}
+
+pub(super) fn note_of_cut(synced: usize, all: usize) -> StepNote {
+    Described(
+        format!("a write was acknowledged after a sync on {synced} of {all} nodes"),
+        format!(
+            "A write is acknowledged when only {synced} of {all} nodes seem to have synced it. So all nodes \
+             lose power and their unsynced data, and the other faults end. The nodes without that sync start first."
+        ),
+    )
 }
 
 #[cfg(test)]

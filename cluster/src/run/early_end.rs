@@ -1,9 +1,9 @@
 //! Ends the faults of a run early: when its history is certain to fail, or when the cluster seems stuck.
 
-use afterimage_sim::__private::external::world::Members;
+use afterimage_history::__private::LiveHistory;
 
-use super::ProgramRun;
-use super::recovery::Stage;
+use super::stage::Stage;
+use super::surroundings::ProgramWorld;
 use crate::check::history::is_wrong_so_far;
 
 const CHECK_EVERY_US: u64 = 1_000_000;
@@ -20,50 +20,60 @@ pub(super) struct HistoryWatch {
     wrong_since_us: Option<u64>,
 }
 
-impl ProgramRun {
-    /// Further faults could free the cluster, and hide that it would not have recovered by itself.
-    pub(super) fn review_progress(&mut self) {
-        let stuck_us = self.world.plan.external.stuck_ms * 1000;
-        let since_us = self.world.schedule.awaits_commits_since_us();
-        let is_stuck = since_us.is_some_and(|us| self.world.now_us >= us + stuck_us);
-        if stuck_us > 0 && is_stuck && !self.world.is_healed() {
-            self.has_been_stuck = true;
-            self.end_faults();
-        }
+pub(super) enum HistoryAlarm {
+    /// The final reads are still made if possible. They tell a lost write from a stale read.
+    Wrong,
+    /// The history is wrong, and the cluster has not served again in time for those reads.
+    NoRecovery,
+}
+
+impl HistoryWatch {
+    pub fn is_wrong(&self) -> bool {
+        self.wrong_since_us.is_some()
     }
 
-    /// After a wrong history, the final reads are still made if possible. They tell a lost write from a stale read.
-    pub(super) fn review_history(&mut self) {
-        let (now_us, lines) = (self.world.now_us, self.history.lines);
-        let watch = &mut self.history_watch;
-        if let Some(since_us) = watch.wrong_since_us {
-            let is_recovering = matches!(self.stage, Stage::Faults | Stage::Recovering { .. });
-            if is_recovering && now_us >= since_us + RECOVERY_US {
-                self.forbid_pass_of_wrong_history();
-            }
-            return;
+    pub fn review(
+        &mut self,
+        history: &LiveHistory,
+        stage: Stage,
+        now_us: u64,
+    ) -> Option<HistoryAlarm> {
+        if !matches!(stage, Stage::Faults | Stage::Recovering { .. }) {
+            return None;
         }
-        let has_grown = lines > watch.checked_lines + watch.checked_lines / GROWTH_FRACTION;
-        let is_due = has_grown && now_us >= watch.next_check_us && !watch.is_undecidable;
-        if !is_due || !matches!(self.stage, Stage::Faults | Stage::Recovering { .. }) {
-            return;
+        if let Some(since_us) = self.wrong_since_us {
+            return (now_us >= since_us + RECOVERY_US).then_some(HistoryAlarm::NoRecovery);
         }
-        (watch.checked_lines, watch.next_check_us) = (lines, now_us + CHECK_EVERY_US);
-        let is_wrong = is_wrong_so_far(&self.history.operations, lines);
-        watch.is_undecidable = is_wrong.is_none();
-        if is_wrong == Some(true) {
-            watch.wrong_since_us = Some(now_us);
-            if !self.world.is_healed() {
-                self.end_faults();
-            }
+        let has_grown = history.lines > self.checked_lines + self.checked_lines / GROWTH_FRACTION;
+        if !has_grown || now_us < self.next_check_us || self.is_undecidable {
+            return None;
         }
+        self.checked_lines = history.lines;
+        self.next_check_us = now_us + CHECK_EVERY_US;
+        let is_wrong = is_wrong_so_far(&history.operations, history.lines);
+        self.is_undecidable = is_wrong.is_none();
+        (is_wrong == Some(true)).then(|| {
+            self.wrong_since_us = Some(now_us);
+            HistoryAlarm::Wrong
+        })
     }
+}
 
-    /// Ends the run. The finding of the whole history takes the place of this refusal.
-    pub(super) fn forbid_pass_of_wrong_history(&mut self) {
-        if self.history_watch.wrong_since_us.is_some() {
-            let why = "the beginning of the history is wrong, but the check of the whole did not show that";
-            self.give_up(why.to_owned(), &[]);
-        }
+#[derive(Default)]
+pub(super) struct ProgressWatch {
+    /// The faults have ended at the plan's `stuck_ms`.
+    pub has_been_stuck: bool,
+}
+
+impl ProgressWatch {
+    /// Returns whether the faults must end. Further faults could free the cluster, and hide that it would
+    /// not have recovered by itself.
+    pub fn review(&mut self, world: &ProgramWorld) -> bool {
+        let stuck_us = world.plan.external.stuck_ms * 1000;
+        let since_us = world.schedule.awaits_commits_since_us();
+        let is_stuck = since_us.is_some_and(|us| world.now_us >= us + stuck_us);
+        let ends_faults = stuck_us > 0 && is_stuck && !world.is_healed();
+        self.has_been_stuck |= ends_faults;
+        ends_faults
     }
 }

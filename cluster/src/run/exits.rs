@@ -1,152 +1,157 @@
-//! Turns the end of a node's process into a finding, and starts the node again if that is excused.
+//! Follows what may excuse the end of a node's process, and says what follows such an end.
+//! `check/exits.rs` has the rules.
 
+use std::collections::BTreeSet;
 use std::mem;
 use std::process::ExitStatus;
 
-use afterimage_engine::NodeId;
-use afterimage_sim::__private::external::world::{self, Members};
+use afterimage_disk::disk::OpOutcome;
 use afterimage_sim::__private::{Finding, RuleId};
 use afterimage_sim::trace::TraceEvent;
 
-use super::ProgramRun;
-use super::guests::RESTART_US;
-use super::recovery::Stage;
-use crate::check::corruption::reported_corruption;
-use crate::check::exits::{Circumstances, EARLY_CRASH, ExitVerdict, NodeExit};
-use crate::model::{Exemption, GapKind, LineKind, ProgramFinding};
+use super::findings::with_log;
+use super::guest::{GuestState, RESTART_US};
+use super::stage::Stage;
+use super::surroundings::{Hardware, ProgramWorld, hardware};
+use crate::check::exits::{Circumstances, Excuse, ExitVerdict, NodeExit};
+use crate::model::{Exemption, ProgramFinding};
 
-/// If a node exits this soon after the crash of one of its processes, the two are one failure.
-const CRASH_TO_EXIT_US: u64 = 1_000_000;
+/// The pause before a restart grows up to this many times [`RESTART_US`].
+const RESTART_FACTOR_MAX: u64 = 5;
 
-impl ProgramRun {
-    fn circumstances(&mut self, node: NodeId) -> Circumstances {
+/// Those of a node's present process.
+#[derive(Default)]
+pub(super) struct Excuses {
+    excuse: Excuse,
+    /// The IDs of the `full` steps that excuse an exit.
+    full_steps: BTreeSet<u32>,
+}
+
+impl Excuses {
+    pub fn apply(&self) -> bool {
+        self.excuse.applies()
+    }
+
+    pub fn follow(&mut self, outcome: OpOutcome) {
+        self.excuse.follow(outcome);
+    }
+
+    pub fn age(&mut self, hardware: &Hardware, now_us: u64, by_us: u64) {
+        if !hardware.full_steps.is_empty() {
+            self.excuse.note_full_disk();
+            self.full_steps = hardware.full_steps.clone();
+        } else if now_us >= hardware.paused_until_us && hardware.slow_factor() == 1 {
+            self.excuse.age(by_us);
+            if !self.excuse.has_full_disk() {
+                self.full_steps.clear();
+            }
+        }
+    }
+
+    /// An end `is_expected` if an action or damage allows it.
+    pub fn circumstances(&self, hardware: &Hardware, is_expected: bool) -> Circumstances {
         Circumstances {
-            excuse: self.guest(node).excuse,
-            is_full: !self.world.machine(node).full_steps.is_empty(),
-            is_read_only: self.world.machine(node).disk.is_read_only(),
-            is_expected: self.is_exit_expected(node),
+            excuse: self.excuse,
+            is_full: !hardware.full_steps.is_empty(),
+            is_read_only: hardware.disk.is_read_only(),
+            is_expected,
         }
-    }
-
-    /// A finding with what the node's log says about the end of a process.
-    pub(super) fn with_log(
-        &mut self,
-        node: NodeId,
-        found: Finding,
-        exemption: Option<Exemption>,
-    ) -> ProgramFinding {
-        let log = &self.guest(node).log;
-        let mut finding = ProgramFinding::new(found, exemption);
-        finding.last_words = log.last_words();
-        if exemption.is_none() {
-            (finding.quoted, finding.node_logs) = (log.last_lines(), log.texts().collect());
-        }
-        finding
-    }
-
-    /// A server may replace its crashed workers without end, so a run keeps one finding of each kind.
-    pub(super) fn add_finding(&mut self, finding: ProgramFinding) {
-        let is_same =
-            |it: &ProgramFinding| (&it.found, it.exemption) == (&finding.found, finding.exemption);
-        if !self.findings.iter().any(is_same) {
-            self.findings.push(finding);
-        }
-    }
-
-    /// A process has died of this signal, and the node may go on. `how` names both.
-    pub(super) fn process_crashed(&mut self, node: NodeId, signal: i32, how: &str) {
-        if !self.runs_server(node) {
-            return;
-        }
-        let mut exemption = self.circumstances(node).of_crash(signal);
-        if exemption.is_none() && self.stage == Stage::Starting {
-            exemption = Some(EARLY_CRASH);
-            let gap = GapKind::EarlyCrash.of(self.guest(node).role);
-            self.gaps.open(gap);
-        }
-        self.add_crash(node, how, exemption);
-    }
-
-    /// Nothing excuses corrupt memory, and a program may go on after its report, or exit with any status.
-    pub(super) fn check_for_corruption(&mut self, node: NodeId, line: &str) {
-        if let Some(words) = reported_corruption(line).filter(|_| self.runs_server(node)) {
-            self.add_crash(node, &format!("its memory is corrupt: {words}"), None);
-        }
-    }
-
-    fn runs_server(&mut self, id: NodeId) -> bool {
-        self.guest(id).role.is_node() && self.actions.program_on(id).is_none()
-    }
-
-    fn add_crash(&mut self, node: NodeId, how: &str, exemption: Option<Exemption>) {
-        self.trace_program(node, LineKind::Log, "crashed", || how.to_owned());
-        let detail = format!("a process of n{node} has crashed ({how})");
-        let found = Finding::of_node(node, RuleId::NodeStaysUp, detail);
-        let mut finding = self.with_log(node, found, exemption);
-        finding.crash = Some((self.guest(node).role, self.world.now_us));
-        self.add_finding(finding);
     }
 
     /// A full disk that makes a program exit has had an effect, even if no write has failed.
-    fn credit_full_disk(&mut self, node: NodeId) {
-        let mut steps = mem::take(&mut self.guest(node).full_steps);
-        steps.extend(&self.world.machine(node).full_steps);
-        if !steps.is_empty() {
-            self.record(Some(node), TraceEvent::Fault { kind: "disk-full" });
-        }
-        for id in steps {
-            self.world.recorder.credit_step(id);
-        }
+    pub fn take_full_steps(&mut self, hardware: &Hardware) -> BTreeSet<u32> {
+        let mut steps = mem::take(&mut self.full_steps);
+        steps.extend(&hardware.full_steps);
+        steps
     }
+}
 
-    pub(super) fn node_exited(&mut self, node: NodeId, status: ExitStatus) {
-        let (starts, role) = (self.guest(node).starts, self.guest(node).role);
+/// The end of a node's own program.
+pub(super) struct Exit {
+    status: ExitStatus,
+    pub outcome: ExitOutcome,
+}
+
+pub(super) enum ExitOutcome {
+    /// The node starts again after `wait_us`.
+    Excused {
+        found: Finding,
+        exemption: Exemption,
+        wait_us: u64,
+    },
+    Broken(Finding),
+    /// The run proves nothing. No fault can be the reason if this `is_first_start`.
+    NeverWorked {
+        why: String,
+        is_first_start: bool,
+    },
+}
+
+impl Exit {
+    /// Call this before the world marks the node as down.
+    pub fn check(
+        world: &ProgramWorld,
+        node: &GuestState,
+        stage: Stage,
+        status: ExitStatus,
+        is_expected: bool,
+    ) -> Exit {
+        let hardware = hardware(world, node.id);
         let exit = NodeExit {
-            node,
+            node: node.id,
             status,
-            circumstances: self.circumstances(node),
-            has_ever_worked: self.stage != Stage::Starting && self.guest(node).has_sent_data,
-            is_restarting: starts > 1 && !self.has_survived_start(node),
+            circumstances: node.excuses.circumstances(hardware, is_expected),
+            has_ever_worked: stage != Stage::Starting && node.has_sent_data,
+            is_restarting: node.starts > 1 && !node.has_survived_start(hardware, world.now_us),
         };
-        self.count_exit(node);
-        let verdict = exit.check();
-        let died = TraceEvent::Died {
-            error: status.to_string().into(),
-            excused: matches!(verdict, ExitVerdict::Excused(..)),
-            corrupt: false,
-        };
-        world::end_process(self, node, died);
-        // The exit tells of a recent crash too. Only an excused one may not take the place of a failure.
-        let since_us = self.world.now_us.saturating_sub(CRASH_TO_EXIT_US);
-        let exemption = match verdict {
-            ExitVerdict::Excused(_, exemption) => Some(exemption),
-            _ => None,
-        };
-        self.findings.retain(|it| {
-            let is_recent = (it.crash).is_some_and(|(of, at_us)| of == role && at_us >= since_us);
-            !is_recent || exemption.is_some_and(|_| it.exemption != exemption)
-        });
-        match verdict {
-            ExitVerdict::Excused(found, exemption) => {
-                let finding = self.with_log(node, found, Some(exemption));
-                self.add_finding(finding);
-                self.credit_full_disk(node);
-                self.world.boot_in(node, RESTART_US * starts.min(5));
-            }
-            ExitVerdict::Broken(violation) => self.violate_quoting(violation, &[node]),
+        let outcome = match exit.check() {
+            ExitVerdict::Excused(found, exemption) => ExitOutcome::Excused {
+                found,
+                exemption,
+                wait_us: RESTART_US * node.starts.min(RESTART_FACTOR_MAX),
+            },
+            ExitVerdict::Broken(violation) => ExitOutcome::Broken(violation),
             ExitVerdict::NeverWorked => {
                 let hint = if status.success() {
                     "; it must stay in the foreground"
                 } else {
                     ""
                 };
-                let why = format!("n{node} does not start ({status}){hint}");
-                if starts == 1 {
-                    self.refuse_setup(why, &[node]);
-                } else {
-                    self.give_up(why, &[node]);
+                ExitOutcome::NeverWorked {
+                    why: format!("n{} does not start ({status}){hint}", node.id),
+                    is_first_start: node.starts == 1,
                 }
             }
+        };
+        Exit { status, outcome }
+    }
+
+    pub fn exemption(&self) -> Option<Exemption> {
+        match self.outcome {
+            ExitOutcome::Excused { exemption, .. } => Some(exemption),
+            ExitOutcome::Broken(_) | ExitOutcome::NeverWorked { .. } => None,
         }
     }
+
+    pub fn event(&self) -> TraceEvent {
+        TraceEvent::Died {
+            error: self.status.to_string().into(),
+            excused: self.exemption().is_some(),
+            corrupt: false,
+        }
+    }
+}
+
+/// A process of the node has crashed, and the node may go on. `how` names the process and the signal.
+pub(super) fn crash_finding(
+    node: &GuestState,
+    how: &str,
+    exemption: Option<Exemption>,
+    now_us: u64,
+) -> ProgramFinding {
+    let detail = format!("a process of n{} has crashed ({how})", node.id);
+    let found = Finding::of_node(node.id, RuleId::NodeStaysUp, detail);
+    let mut finding = with_log(found, exemption, &node.log);
+    finding.crash = Some((node.role, now_us));
+    finding
 }

@@ -4,10 +4,11 @@
 use afterimage_disk::__private::{allocated_bytes, unsynced_bytes};
 use afterimage_disk::disk::OpRecord;
 use afterimage_disk::numbers::grouped;
-use afterimage_engine::NodeId;
-use afterimage_sim::__private::external::report_progress;
+use afterimage_history::__private::LiveHistory;
 
-use super::ProgramRun;
+use super::guest::GuestState;
+use super::guests::Guests;
+use super::surroundings::ProgramWorld;
 use crate::model::excerpt;
 
 /// A machine regains its whole limit of calls in this much simulated time.
@@ -47,74 +48,88 @@ impl CallBudget {
     }
 }
 
-impl ProgramRun {
-    /// The machine has just run, and has printed so many lines and made these file operations.
-    pub(super) fn review_limits(&mut self, id: NodeId, lines: u64, ops: &[OpRecord]) {
-        let (now_us, limit) = (self.world.now_us, self.cluster.call_limit);
-        let guest = self.guest(id);
-        let calls = guest.machine.calls();
-        let is_printing = lines > calls - guest.calls.calls;
-        if !guest.calls.spend(now_us, calls, lines, limit) {
-            let what = if is_printing {
-                "it prints without a pause".to_owned()
-            } else {
-                excerpt(&guest.machine.describe_loop(), LOOP_CHARS_MAX)
-            };
-            let why = format!(
-                "{} seems to be in an endless loop: {what}. It has used up its {} system calls and \
-                 printed lines; if it needs more, raise `call_limit`",
-                guest.role,
-                grouped(limit),
-            );
-            self.give_up(why, &[id]);
-        }
-        self.world
-            .recorder
-            .trim_trace_with(|bytes_max| self.trace.trim(bytes_max));
-        report_progress(now_us);
-        self.unchecked_bytes += ops.iter().map(|op| op.len).sum::<u64>();
-        if (self.is_interrupted)() {
-            self.interrupt();
-        } else if self.unchecked_bytes > UNCHECKED_BYTES_MAX {
-            self.review_memory();
+/// Each error is the reason to give the run up.
+pub(super) struct Limits {
+    call_limit: u64,
+    /// The bytes that were written since the memory was last checked.
+    unchecked_bytes: u64,
+    /// A run may take minutes, so a signal does not wait for its end.
+    pub is_interrupted: fn() -> bool,
+}
+
+impl Limits {
+    pub fn new(call_limit: u64, is_interrupted: fn() -> bool) -> Self {
+        Limits {
+            call_limit,
+            unchecked_bytes: 0,
+            is_interrupted,
         }
     }
 
-    pub(super) fn review_memory(&mut self) {
-        let sizes = self
-            .world
-            .machines
-            .iter()
-            .map(|it| (allocated_bytes(&it.disk), it.id));
+    /// The machine has just run, and has printed so many lines.
+    pub fn check_calls(
+        &self,
+        guest: &mut GuestState,
+        lines: u64,
+        now_us: u64,
+    ) -> Result<(), String> {
+        let calls = guest.machine.calls();
+        let is_printing = lines > calls - guest.calls.calls;
+        if guest.calls.spend(now_us, calls, lines, self.call_limit) {
+            return Ok(());
+        }
+        let what = if is_printing {
+            "it prints without a pause".to_owned()
+        } else {
+            excerpt(&guest.machine.describe_loop(), LOOP_CHARS_MAX)
+        };
+        Err(format!(
+            "{} seems to be in an endless loop: {what}. It has used up its {} system calls and \
+             printed lines; if it needs more, raise `call_limit`",
+            guest.role,
+            grouped(self.call_limit),
+        ))
+    }
+
+    /// Returns whether the memory must be checked after these operations.
+    pub fn count_operations(&mut self, ops: &[OpRecord]) -> bool {
+        self.unchecked_bytes += ops.iter().map(|op| op.len).sum::<u64>();
+        self.unchecked_bytes > UNCHECKED_BYTES_MAX
+    }
+
+    pub fn check_memory(
+        &mut self,
+        world: &ProgramWorld,
+        guests: &Guests,
+        history: &LiveHistory,
+    ) -> Result<(), String> {
+        self.unchecked_bytes = 0;
+        let sizes = (world.machines.iter()).map(|node| (allocated_bytes(&node.disk), node.id));
         let disk_bytes: u64 = sizes.clone().map(|(bytes, _)| bytes).sum();
         let (largest_bytes, largest) = sizes.max().expect("a cluster has a node");
-        let unsynced: u64 = (self.world.machines.iter().map(|machine| &machine.disk))
-            .chain(
-                self.guests
-                    .iter()
-                    .map(|guest| guest.machine.container_disk()),
-            )
-            .map(unsynced_bytes)
-            .sum();
-        self.unchecked_bytes = 0;
-        let operations = self.history.lines as u64 / 2;
-        let bytes =
-            self.history.text.len() as u64 + COPIES * disk_bytes + UNSYNCED_COPIES * unsynced;
-        if (self
-            .world
+        let containers = guests.iter().map(|guest| guest.machine.container_disk());
+        let disks = world
+            .machines
+            .iter()
+            .map(|node| &node.disk)
+            .chain(containers);
+        let unsynced: u64 = disks.map(unsynced_bytes).sum();
+        let operations = history.lines as u64 / 2;
+        let bytes = history.text.len() as u64 + COPIES * disk_bytes + UNSYNCED_COPIES * unsynced;
+        if (world
             .memory
-            .check(operations, bytes, self.world.now_us, self.world.now_us))
-        .is_err()
+            .check(operations, bytes, world.now_us, world.now_us))
+        .is_ok()
         {
-            let why = format!(
-                "the history and the nodes' files take too much memory ({} operations, and {} MiB on \
-                 n{largest}): let the clients pause between operations, or raise \
-                 AFTERIMAGE_RUN_MEMORY_MIB",
-                grouped(operations),
-                largest_bytes >> 20,
-            );
-            self.give_up(why, &[]);
+            return Ok(());
         }
+        Err(format!(
+            "the history and the nodes' files take too much memory ({} operations, and {} MiB on \
+             n{largest}): let the clients pause between operations, or raise \
+             AFTERIMAGE_RUN_MEMORY_MIB",
+            grouped(operations),
+            largest_bytes >> 20,
+        ))
     }
 }
 

@@ -6,15 +6,19 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 
-use afterimage_engine::NodeId;
-use afterimage_guest::__private::{ASSERTIONS_PATH, Layer, Machine, Program, Setup};
+use afterimage_disk::rng::hash;
+use afterimage_guest::__private::{ASSERTIONS_PATH, Machine, Program, Setup};
+use afterimage_sim::__private::Plan;
+use afterimage_sim::run::{Detail, RunOptions};
 
 use super::containers::Prepared;
+use super::guest::{GuestState, Software};
+use super::guests::Guests;
 use super::readiness::SetupEvent;
 use super::test_commands::{self, TestCommand};
 use crate::file::{ClusterFile, Host, ImageUse, MachineCommand, SDK_VARIABLES, search_path};
 use crate::image::ImageFinder;
-use crate::model::{Gap, GapKind, ImageOptions, RunGaps, image_key};
+use crate::model::{Gap, GapKind, ImageOptions, PerNode, RunGaps, id_at, image_key};
 
 /// Where adapters find the Python module.
 const MODULE_DIR: &str = "/run/afterimage/python";
@@ -23,11 +27,7 @@ pub(super) const HEALTH_JOB: usize = 0;
 
 pub struct Machines {
     pub(super) file: Arc<ClusterFile>,
-    /// In the order of the file's machines.
-    each: Vec<(Setup, Program)>,
-    /// What the new disk of each machine has.
-    pub(super) disk_files: Arc<Vec<Layer>>,
-    pub(super) runbook: Vec<Program>,
+    each: PerNode<(Setup, Software)>,
     /// Those of the templates that are the workload.
     pub(super) test_commands: Vec<TestCommand>,
     pub(super) setup_event: OnceLock<SetupEvent>,
@@ -176,7 +176,7 @@ impl Machines {
             images: ImageFinder::new(dir, &file.images, options),
             prepared: BTreeMap::new(),
         };
-        let (mut each, mut disk_files) = (Vec::new(), Vec::new());
+        let mut each = Vec::new();
         let mut found = test_commands::TemplateFiles::default();
         let mut gaps = RunGaps::default();
         for (index, (command, host)) in file.commands.iter().zip(&file.hosts).enumerate() {
@@ -190,27 +190,34 @@ impl Machines {
                 .as_ref()
                 .filter(|_| test_commands::may_run_on(file, command))
             {
-                let id = NodeId(index as u64 + 1);
+                let id = id_at(index);
                 let added = found.add(&prepared.files, id, &program, &mut setup.jobs);
                 added.map_err(about_image(command))?;
             }
-            disk_files.push(prepared.map(|it| it.disk_files.clone()).unwrap_or_default());
-            each.push((setup, program));
+            let disk_files = prepared.map(|prepared| prepared.disk_files.clone());
+            each.push((setup, program, Arc::new(disk_files.unwrap_or_default())));
         }
         let mut runbook = Vec::new();
         for command in &file.runbook_commands {
             let index = file.machines.iter().position(|role| *role == command.role);
             runbook.push(finder.program(command, &file.hosts[index.expect("it has a machine")])?);
         }
+        let runbook_programs = Arc::<[Program]>::from(runbook);
+        let each = each.into_iter().map(|(setup, own_program, disk_files)| {
+            let software = Software {
+                own_program,
+                runbook_programs: runbook_programs.clone(),
+                disk_files,
+            };
+            (setup, software)
+        });
         let digests = finder.images.found.iter();
         let digests = digests.map(|(name, image)| (image_key(name), image.digest.clone()));
         let of_mounts = finder.prepared.values().flat_map(|it| it.hashes.clone());
         let test_commands = found.select(file, &mut gaps)?;
         Ok(Machines {
             file: file.clone(),
-            each,
-            disk_files: disk_files.into(),
-            runbook,
+            each: each.collect(),
             test_commands,
             setup_event: OnceLock::new(),
             hashes: digests.chain(of_mounts).collect(),
@@ -218,24 +225,29 @@ impl Machines {
         })
     }
 
-    /// The machine at `index`, powered on and without a process, and its own program.
+    /// All machines for a run of this plan, powered on and without a process.
     pub(super) fn create(
         &self,
-        index: usize,
-        seed: u64,
-        cpus: u32,
-        traces_calls: bool,
-    ) -> (Machine, Program) {
-        let (setup, program) = self.each[index].clone();
-        (
-            Machine::new(Setup {
+        plan: &Plan,
+        options: &RunOptions,
+        is_interrupted: fn() -> bool,
+    ) -> Guests {
+        let cpus = match plan.external.cpus {
+            0 => 1 + (hash(&[plan.seed]) % 2) as u32,
+            cpus => cpus,
+        };
+        let all = self.each.entries().zip(&self.file.machines);
+        Guests::new(all.map(|((id, (setup, software)), role)| {
+            let mut machine = Machine::new(Setup {
                 cpus,
-                seed,
-                traces_calls,
-                ..setup
-            }),
-            program,
-        )
+                seed: hash(&[plan.seed, id.0]),
+                traces_calls: options.trace == Some(Detail::Everything),
+                ..setup.clone()
+            });
+            machine.renew_container(plan.disk.profile);
+            machine.stop_when(is_interrupted);
+            GuestState::new(id, *role, machine, software.clone())
+        }))
     }
 }
 

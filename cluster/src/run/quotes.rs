@@ -1,9 +1,9 @@
 //! Decides where the logs begin that a violation or a refusal quotes.
 
 use afterimage_engine::NodeId;
-use afterimage_sim::__private::{Finding, RuleId};
+use afterimage_sim::__private::RuleId;
 
-use super::ProgramRun;
+use super::guests::Guests;
 use crate::model::{GuestRole, LogFocus, millis};
 
 /// When a client last had a success, or a node last gave one.
@@ -30,53 +30,55 @@ impl LastSuccess {
     }
 }
 
-impl ProgramRun {
-    /// The latest record shows the violation, and its explanation quotes the logs of these machines.
-    /// The violation is about the first of them.
-    pub(super) fn violate_quoting(&mut self, violation: Finding, machines: &[NodeId]) {
-        let subject = machines.first().copied();
-        let unserved = subject
-            .filter(|_| matches!(violation.rule, RuleId::ServesAgain | RuleId::MajorityWrites));
-        let last_success = unserved.and_then(|id| self.last_success(id));
-        let (quoted, focus) = if let Some((time_us, what)) = last_success {
-            let mut quoted = vec![format!("The logs since {what}, at {}:", millis(time_us))];
-            for id in machines {
-                let guest = self.guest(*id);
-                quoted.extend(guest.log.quote_since(guest.role, machines.len(), time_us));
-            }
-            (quoted, Some(LogFocus::LastSuccess { time_us }))
-        } else {
-            let focus = subject.and_then(|id| {
-                let guest = self.guest(id);
-                let (role, time_us) = (guest.role, guest.log.reason_us()?);
-                Some(LogFocus::Reason { role, time_us })
-            });
-            (self.quote(machines), focus)
-        };
-        if self.world.recorder.has_walkthrough() {
-            self.trace.quoted = quoted;
-            self.trace.focus = focus;
-        }
-        self.world.recorder.overrule(violation);
-    }
+/// The ends of the logs of these machines.
+pub(super) fn quote(guests: &Guests, machines: &[NodeId]) -> Vec<String> {
+    let quote = |id: &NodeId| guests[*id].log.quote(guests[*id].role, machines.len());
+    machines.iter().flat_map(quote).collect()
+}
 
-    /// The time and a description. A lack of service is detected only a `recovery_limit` later.
-    fn last_success(&mut self, id: NodeId) -> Option<(u64, String)> {
-        // The adapters are served together, and `[final]` runs only at the end.
-        let guest = &self.guests[id.0 as usize - 1];
-        let stands_alone = !self.is_adapter(id) && guest.role != GuestRole::Final;
-        if let Some((time_us, kind)) = guest.client.last_success.earlier().filter(|_| stands_alone)
-        {
-            let relation = if guest.role.is_node() { "at" } else { "of" };
-            let what = format!("the last successful {kind} {relation} {}", guest.role);
-            return Some((time_us, what));
+/// What the explanation of a violation quotes from the logs of these machines. The violation is about
+/// the first of them, which may be an adapter.
+pub(super) fn quote_for_violation(
+    guests: &Guests,
+    rule: RuleId,
+    machines: &[NodeId],
+    is_adapter: impl Fn(NodeId) -> bool,
+) -> (Vec<String>, Option<LogFocus>) {
+    let subject = machines.first().copied();
+    let unserved = subject.filter(|_| matches!(rule, RuleId::ServesAgain | RuleId::MajorityWrites));
+    if let Some((time_us, what)) = unserved.and_then(|id| last_success(guests, id, is_adapter(id)))
+    {
+        let mut quoted = vec![format!("The logs since {what}, at {}:", millis(time_us))];
+        for id in machines {
+            let guest = &guests[*id];
+            quoted.extend(guest.log.quote_since(guest.role, machines.len(), time_us));
         }
-        let all = || self.guests.iter().map(|it| it.client.last_success);
-        let of_all = LastSuccess {
-            read_us: all().filter_map(|it| it.read_us).max(),
-            write_us: all().filter_map(|it| it.write_us).max(),
-        };
-        let (time_us, kind) = of_all.earlier()?;
-        Some((time_us, format!("the last successful {kind}")))
+        return (quoted, Some(LogFocus::LastSuccess { time_us }));
     }
+    let focus = subject.and_then(|id| {
+        Some(LogFocus::Reason {
+            role: guests[id].role,
+            time_us: guests[id].log.reason_us()?,
+        })
+    });
+    (quote(guests, machines), focus)
+}
+
+/// The time and a description. A lack of service is detected only a `recovery_limit` later.
+fn last_success(guests: &Guests, id: NodeId, is_adapter: bool) -> Option<(u64, String)> {
+    // The adapters are served together, and `[final]` runs only at the end.
+    let guest = &guests[id];
+    let stands_alone = !is_adapter && guest.role != GuestRole::Final;
+    if let Some((time_us, kind)) = guest.client.last_success.earlier().filter(|_| stands_alone) {
+        let relation = if guest.role.is_node() { "at" } else { "of" };
+        let what = format!("the last successful {kind} {relation} {}", guest.role);
+        return Some((time_us, what));
+    }
+    let all = || guests.iter().map(|guest| guest.client.last_success);
+    let of_all = LastSuccess {
+        read_us: all().filter_map(|last| last.read_us).max(),
+        write_us: all().filter_map(|last| last.write_us).max(),
+    };
+    let (time_us, kind) = of_all.earlier()?;
+    Some((time_us, format!("the last successful {kind}")))
 }

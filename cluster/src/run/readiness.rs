@@ -4,21 +4,20 @@
 //! Only a run without faults shows whether they do. So a run that hears an SDK, and has begun its faults
 //! without that event, is given up and repeated once the answer is known.
 
-use std::process::ExitStatus;
+use std::sync::Arc;
 
 use afterimage_engine::NodeId;
-use afterimage_sim::__private::external::world;
-use afterimage_sim::__private::{Plan, Runner};
-use afterimage_sim::run::RunOptions;
 
 use super::composer::Composer;
-use super::recovery::Stage;
-use super::{Machines, ProgramEvent, ProgramRun};
+use super::guests::Guests;
+use super::stage::Stage;
+use super::startup::Startup;
+use super::surroundings::{ProgramEvent, ProgramWorld};
 use crate::file::ClusterFile;
 use crate::model::GuestRole;
 
 /// The pause between two attempts of `[ready]`.
-const READY_EVERY_US: u64 = 1_000_000;
+pub(super) const READY_EVERY_US: u64 = 1_000_000;
 /// A majority can serve before the other nodes have written their first files, so the sync of a
 /// `synced_start` comes this much later.
 const SYNC_AFTER_MS: u64 = 2000;
@@ -35,11 +34,12 @@ pub(super) enum SetupEvent {
 }
 
 pub(super) struct Readiness {
+    cluster: Arc<ClusterFile>,
     /// An operation has succeeded, which for adapters is a write. Without a model, an assertion was
     /// evaluated.
     pub has_served: bool,
     /// `[ready]` has succeeded, or there is none.
-    has_passed_ready: bool,
+    pub has_passed_ready: bool,
     setup_event: SetupEvent,
     has_heard_sdk: bool,
     pub is_setup_complete: bool,
@@ -52,8 +52,9 @@ pub(super) struct Readiness {
 }
 
 impl Readiness {
-    pub fn new(cluster: &ClusterFile, setup_event: SetupEvent) -> Self {
+    pub fn new(cluster: &Arc<ClusterFile>, setup_event: SetupEvent) -> Self {
         Readiness {
+            cluster: cluster.clone(),
             has_served: false,
             has_passed_ready: !cluster.machines.contains(&GuestRole::Ready),
             setup_event,
@@ -64,161 +65,114 @@ impl Readiness {
             is_setup_late: false,
         }
     }
-}
 
-impl Machines {
-    /// Finds out whether the programs send `setup_complete` within their `start_limit`. All runs share the
-    /// answer, so its plan depends on none of them.
-    pub(super) fn setup_event(&self, runner: &Runner) -> SetupEvent {
-        // A job that waited for another would look hung, so several may do this work at once.
-        if let Some(known) = self.setup_event.get() {
-            return *known;
-        }
-        let mut plan = Plan::default();
-        plan.cluster.nodes = self.file.nodes();
-        let clients = self.file.machines.iter().filter(|role| role.is_client());
-        plan.workload.clients = clients.count() as u32;
-        let options = RunOptions::default();
-        let mut run = ProgramRun::new(self, &plan, &options, runner, SetupEvent::Sought);
-        run.start();
-        world::run(&mut run);
-        let found = if run.readiness.is_setup_complete {
-            SetupEvent::Awaited
-        } else {
-            SetupEvent::NotSent
-        };
-        *self.setup_event.get_or_init(|| found)
-    }
-}
-
-impl ProgramRun {
     /// Whether nothing but their being up shows that the nodes are at work. Test commands start later
     /// than the faults, and an image need not have assertions. A client must show that it works.
-    fn awaits_only_nodes(&self) -> bool {
+    pub fn awaits_only_nodes(&self, has_test_commands: bool) -> bool {
         let commands = || self.cluster.commands.iter();
-        let has_only_images = commands().any(|it| it.role.is_node() && it.image.is_some())
-            && !commands().any(|it| it.role.is_client());
-        self.cluster.model.is_none() && (self.composer.is_some() || has_only_images)
-    }
-
-    /// Whether the machines have got through their first start.
-    fn has_started(&mut self) -> bool {
-        if self.awaited_machine().is_some() {
-            return false;
-        }
-        if self.awaits_only_nodes() {
-            let nodes = self.required_nodes();
-            if !nodes.iter().all(|node| self.is_up(*node)) {
-                return false;
-            }
-            self.readiness.has_served = true;
-            for node in nodes {
-                self.mark_up(node);
-            }
-        }
-        true
-    }
-
-    pub(super) fn begin_faults_if_ready(&mut self) {
-        let has_started = self.stage == Stage::Starting && self.has_started();
-        let readiness = &mut self.readiness;
-        let is_set_up = match readiness.setup_event {
-            SetupEvent::Unknown | SetupEvent::NotSent => true,
-            SetupEvent::Awaited => readiness.is_setup_complete,
-            SetupEvent::Sought => {
-                self.world.is_finished |= readiness.is_setup_complete;
-                false
-            }
-        };
-        let mut is_ready = has_started && is_set_up && readiness.has_passed_ready;
-        if let Some(composer) = self.composer.as_mut().filter(|_| is_ready) {
-            composer.begin();
-            is_ready = composer.is_prepared();
-        }
-        if is_ready && readiness.has_served {
-            self.stage = Stage::Faults;
-            readiness.ready_us = self.world.now_us;
-            // No fault would have met those syncs in a volume either.
-            for guest in &mut self.guests {
-                guest.machine.forget_synced_dirs();
-            }
-            let is_synced = self.world.plan.external.synced_start;
-            if is_synced {
-                (self.world).queue_in(SYNC_AFTER_MS * 1000, ProgramEvent::SyncDisks);
-            }
-            let delay_ms = if is_synced { SYNC_AFTER_MS } else { 0 };
-            self.world.begin_plan_in(delay_ms);
-            if let Some(composer) = &mut self.composer {
-                let plan_us = self.world.now_us + delay_ms * 1000;
-                let first_ms = self.world.plan.steps.iter().map(|it| it.at_ms).min();
-                composer.begin_faults(plan_us, plan_us + first_ms.unwrap_or(0) * 1000);
-            }
-        }
-        let readiness = &mut self.readiness;
-        let may_be_early = self.stage != Stage::Starting
-            && readiness.has_heard_sdk
-            && (readiness.is_setup_late || !readiness.is_setup_complete);
-        if may_be_early && readiness.setup_event == SetupEvent::Unknown {
-            readiness.needs_repeat = true;
-            self.world.is_finished = true;
-        }
+        let has_only_images = commands()
+            .any(|command| command.role.is_node() && command.image.is_some())
+            && !commands().any(|command| command.role.is_client());
+        self.cluster.model.is_none() && (has_test_commands || has_only_images)
     }
 
     /// A program has written a line of an SDK.
-    pub(super) fn hear_sdk(&mut self, is_setup_event: bool) {
-        let readiness = &mut self.readiness;
-        readiness.has_heard_sdk = true;
-        if is_setup_event && !readiness.is_setup_complete {
-            readiness.is_setup_complete = true;
-            readiness.is_setup_late = self.stage != Stage::Starting;
-        }
-        self.begin_faults_if_ready();
-    }
-
-    pub(super) fn ready_exited(&mut self, id: NodeId, status: ExitStatus) {
-        self.kill_guest(id);
-        if status.success() {
-            self.readiness.has_passed_ready = true;
-            self.begin_faults_if_ready();
-        } else {
-            self.guest(id).log.push(format!("({status})"));
-            self.world.boot_in(id, READY_EVERY_US);
+    pub fn hear_sdk(&mut self, is_setup_event: bool, stage: Stage) {
+        self.has_heard_sdk = true;
+        if is_setup_event && !self.is_setup_complete {
+            self.is_setup_complete = true;
+            self.is_setup_late = stage != Stage::Starting;
         }
     }
 
-    /// The cluster has not become ready in time.
-    pub(super) fn does_not_start(&mut self) {
-        let limit = self.cluster.start_limit_ms;
-        let command = self.composer.as_ref().and_then(Composer::unfinished);
-        let command =
-            command.map(|it| (it.machine, format!("the test command {it} has not ended")));
-        if let Some((id, what)) =
-            command.or(self.awaited_machine().map(|id| (id, self.lack_of(id))))
-        {
-            let complaint = self.complaint_of(id).map(|line| format!(": {line}"));
-            let why = format!(
-                "{what} within {limit} ms of the start{}",
-                complaint.unwrap_or_default()
-            );
-            return self.give_up(why, &[id]);
-        }
-        let (what, asks): (_, fn(GuestRole) -> bool) = match &self.readiness {
-            Readiness {
-                has_served: true,
-                has_passed_ready: true,
-                ..
-            } => ("no program has sent `setup_complete`", GuestRole::is_client),
-            Readiness {
-                has_served: true, ..
-            } => ("[ready] has not succeeded", |role| role == GuestRole::Ready),
-            _ if self.cluster.model.is_none() => (
-                "the file has no `model`, and no assertion was evaluated",
-                GuestRole::is_client,
-            ),
-            _ if self.adapters.is_some() => ("no write has succeeded", GuestRole::is_client),
-            _ => ("no operation has succeeded", GuestRole::is_client),
+    /// All machines have got through their first start. Lets the `first_` command run once the cluster is
+    /// set up, and returns whether the faults may begin.
+    pub fn admit_faults(&self, composer: Option<&mut Composer>) -> bool {
+        let is_set_up = match self.setup_event {
+            SetupEvent::Unknown | SetupEvent::NotSent => true,
+            SetupEvent::Awaited => self.is_setup_complete,
+            SetupEvent::Sought => false,
         };
-        let quoted = self.guest_ids(|role| role.is_node() || asks(role));
-        self.give_up(format!("{what} within {limit} ms of the start"), &quoted);
+        if !is_set_up || !self.has_passed_ready {
+            return false;
+        }
+        let is_prepared = composer.is_none_or(|composer| {
+            composer.begin();
+            composer.is_prepared()
+        });
+        is_prepared && self.has_served
+    }
+
+    /// Begins the plan's time.
+    pub fn begin_faults(&mut self, world: &mut ProgramWorld, composer: Option<&mut Composer>) {
+        self.ready_us = world.now_us;
+        let is_synced = world.plan.external.synced_start;
+        if is_synced {
+            world.queue_in(SYNC_AFTER_MS * 1000, ProgramEvent::SyncDisks);
+        }
+        let delay_ms = if is_synced { SYNC_AFTER_MS } else { 0 };
+        world.begin_plan_in(delay_ms);
+        if let Some(composer) = composer {
+            let plan_us = world.now_us + delay_ms * 1000;
+            let first_ms = world.plan.steps.iter().map(|step| step.at_ms).min();
+            composer.begin_faults(plan_us, plan_us + first_ms.unwrap_or(0) * 1000);
+        }
+    }
+
+    /// Returns whether the run is over: it has found the event that it sought, or it must be repeated.
+    pub fn review_setup_event(&mut self, stage: Stage) -> bool {
+        match self.setup_event {
+            SetupEvent::Sought => self.is_setup_complete,
+            SetupEvent::Unknown => {
+                let may_be_early = stage != Stage::Starting
+                    && self.has_heard_sdk
+                    && (self.is_setup_late || !self.is_setup_complete);
+                self.needs_repeat |= may_be_early;
+                may_be_early
+            }
+            SetupEvent::Awaited | SetupEvent::NotSent => false,
+        }
+    }
+
+    /// Why the cluster has not become ready in time, and the machines whose logs may show more.
+    pub fn why_unready(
+        &self,
+        guests: &Guests,
+        startup: &Startup,
+        composer: Option<&Composer>,
+        now_us: u64,
+    ) -> (String, Vec<NodeId>) {
+        let limit = self.cluster.start_limit_ms;
+        let command = (composer.and_then(Composer::unfinished)).map(|command| {
+            (
+                command.machine,
+                format!("the test command {command} has not ended"),
+            )
+        });
+        let machine =
+            (startup.awaited_machine(guests, now_us)).map(|id| (id, startup.lack_of(&guests[id])));
+        if let Some((id, what)) = command.or(machine) {
+            let complaint = startup.complaint_of(id).map(|line| format!(": {line}"));
+            let complaint = complaint.unwrap_or_default();
+            return (
+                format!("{what} within {limit} ms of the start{complaint}"),
+                vec![id],
+            );
+        }
+        let (what, asks): (_, fn(GuestRole) -> bool) =
+            match (self.has_served, self.has_passed_ready) {
+                (true, true) => ("no program has sent `setup_complete`", GuestRole::is_client),
+                (true, false) => ("[ready] has not succeeded", |role| role == GuestRole::Ready),
+                _ if self.cluster.model.is_none() => (
+                    "the file has no `model`, and no assertion was evaluated",
+                    GuestRole::is_client,
+                ),
+                _ if self.cluster.adapters.is_some() => {
+                    ("no write has succeeded", GuestRole::is_client)
+                }
+                _ => ("no operation has succeeded", GuestRole::is_client),
+            };
+        let quoted = guests.ids(|role| role.is_node() || asks(role));
+        (format!("{what} within {limit} ms of the start"), quoted)
     }
 }

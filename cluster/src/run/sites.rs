@@ -7,8 +7,9 @@ use afterimage_disk::__private::SyncTarget;
 use afterimage_disk::disk::{OpKind, OpOutcome, OpRecord};
 use afterimage_engine::NodeId;
 
-use super::ProgramRun;
-use super::guests::GuestState;
+use super::guest::GuestState;
+use super::guests::Guests;
+use super::surroundings::{ProgramWorld, hardware};
 use crate::model::UnsyncedCall;
 
 /// The time and the latest operation of each site.
@@ -25,6 +26,34 @@ pub(super) struct Sites {
 }
 
 impl Sites {
+    /// Only an explanation needs the sites, and unwinding costs time.
+    pub fn new(synced: Option<u64>, is_explained: bool, guests: &mut Guests) -> Self {
+        if synced.is_some() || is_explained {
+            for node in guests.iter_mut().filter(|guest| guest.role.is_node()) {
+                node.machine.find_sites();
+            }
+        }
+        Sites {
+            synced,
+            ..Sites::default()
+        }
+    }
+
+    /// `ops` are those of the node's latest turn.
+    pub fn follow_turn(&mut self, world: &ProgramWorld, node: &GuestState, ops: &[OpRecord]) {
+        let is_change = |op: &&OpRecord| op.outcome == OpOutcome::Ok && op.kind.mutates();
+        for op in ops.iter().filter(is_change) {
+            let site = node.machine.site_of(op.n);
+            self.follow(node.id, world.now_us, op, site);
+            if site.is_some()
+                && site == self.synced
+                && let Some(target) = SyncTarget::of(op)
+            {
+                target.sync(&hardware(world, node.id).disk);
+            }
+        }
+    }
+
     fn follow(&mut self, node: NodeId, now_us: u64, op: &OpRecord, site: Option<u64>) {
         let (pending, target) = (&mut self.pending, SyncTarget::of(op));
         match (op.kind, target, site) {
@@ -54,42 +83,13 @@ impl Sites {
             .extend(lost.flat_map(|(_, latest)| latest).map(call));
     }
 
-    pub fn into_named(mut self, guests: &[GuestState]) -> Vec<UnsyncedCall> {
+    pub fn into_named(mut self, guests: &Guests) -> Vec<UnsyncedCall> {
         let mut stacks = BTreeMap::new();
         for call in &mut self.at_cuts {
-            let machine = &guests[call.node.0 as usize - 1].machine;
+            let machine = &guests[call.node].machine;
             let of_node = stacks.entry(call.node).or_insert_with(|| machine.stacks());
             call.stack = of_node.get(&call.site).cloned().unwrap_or_default();
         }
         self.at_cuts
-    }
-}
-
-impl ProgramRun {
-    /// Only an explanation needs the sites, and unwinding costs time.
-    pub(super) fn prepare_sites(&mut self, synced: Option<u64>) {
-        self.sites.synced = synced;
-        if synced.is_some() || self.world.recorder.has_walkthrough() {
-            for node in self.world.ids() {
-                self.guest(node).machine.find_sites();
-            }
-        }
-    }
-
-    /// `ops` are those of the node's latest `run`.
-    pub(super) fn follow_sites(&mut self, node: NodeId, ops: &[OpRecord]) {
-        let now_us = self.world.now_us;
-        let is_change = |op: &&OpRecord| op.outcome == OpOutcome::Ok && op.kind.mutates();
-        for op in ops.iter().filter(is_change) {
-            let site = self.guest(node).machine.site_of(op.n);
-            let sites = &mut self.sites;
-            sites.follow(node, now_us, op, site);
-            if site.is_some()
-                && site == sites.synced
-                && let Some(target) = SyncTarget::of(op)
-            {
-                target.sync(&self.world.machine(node).disk);
-            }
-        }
     }
 }

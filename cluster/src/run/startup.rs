@@ -2,15 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitStatus;
+use std::sync::Arc;
 
 use afterimage_engine::NodeId;
 
-use super::ProgramRun;
-use super::jobs::RunningJob;
-use super::machines::HEALTH_JOB;
-use super::recovery::Stage;
+use super::guest::GuestState;
+use super::guests::Guests;
+use super::jobs::{Jobs, RunningJob};
 use crate::check::service::Unserved;
-use crate::model::{GuestRole, LineKind, excerpt};
+use crate::file::ClusterFile;
+use crate::model::{GuestRole, excerpt, id_at};
 
 /// A machine without `health` that opens no port is up after this time.
 const PORTLESS_START_US: u64 = 10_000_000;
@@ -27,8 +28,8 @@ struct HealthCheck {
     complaint: Option<String>,
 }
 
-#[derive(Default)]
 pub(super) struct Startup {
+    cluster: Arc<ClusterFile>,
     /// The machines that wait for their first start.
     waiting: BTreeSet<NodeId>,
     /// The machines whose health check has yet to succeed, at the start or after the faults.
@@ -37,162 +38,170 @@ pub(super) struct Startup {
     succeeded: BTreeSet<NodeId>,
 }
 
-impl ProgramRun {
-    pub(super) fn plan_first_start(&mut self, id: NodeId) {
+/// What the run must do for a health check.
+pub(super) enum HealthOrder {
+    /// On this machine. The run answers with [`Startup::note_health_job`].
+    Start(NodeId),
+    /// The number of a job that takes too long.
+    Kill(u64),
+}
+
+/// What follows the exit of a setup step or a helper.
+pub(super) enum SupportExit {
+    Succeeded,
+    Retry { wait_us: u64 },
+    Lost,
+}
+
+impl Startup {
+    pub fn new(cluster: &Arc<ClusterFile>) -> Self {
+        Startup {
+            cluster: cluster.clone(),
+            waiting: BTreeSet::new(),
+            unhealthy: BTreeMap::new(),
+            succeeded: BTreeSet::new(),
+        }
+    }
+
+    /// Returns whether the machine may start at once. If not, [`Self::take_unblocked`] has it later.
+    pub fn plan_first_start(&mut self, id: NodeId) -> bool {
         let host = self.cluster.host_of(id);
         if host.health.is_some() {
             let check = HealthCheck {
                 due_us: RETRY_US,
                 ..HealthCheck::default()
             };
-            self.startup.unhealthy.insert(id, check);
+            self.unhealthy.insert(id, check);
         }
-        if host.after.is_empty() {
-            self.world.boot_in(id, 0);
-        } else {
-            self.startup.waiting.insert(id);
+        if !host.after.is_empty() {
+            self.waiting.insert(id);
         }
+        host.after.is_empty()
     }
 
-    pub(super) fn is_up(&self, id: NodeId) -> bool {
-        let guest = &self.guests[id.0 as usize - 1];
+    pub fn is_up(&self, guest: &GuestState, now_us: u64) -> bool {
         match guest.started_us {
-            _ if self.startup.succeeded.contains(&id) => true,
-            Some(_) if self.cluster.host_of(id).health.is_some() => {
-                !self.startup.unhealthy.contains_key(&id)
+            _ if self.succeeded.contains(&guest.id) => true,
+            Some(_) if self.cluster.host_of(guest.id).health.is_some() => {
+                !self.unhealthy.contains_key(&guest.id)
             }
             Some(us) if !guest.role.is_setup() => {
-                guest.machine.has_open_port() || self.world.now_us >= us + PORTLESS_START_US
+                guest.machine.has_open_port() || now_us >= us + PORTLESS_START_US
             }
             _ => false,
         }
     }
 
     /// A machine for which the faults must still wait. It does not wait for another one.
-    pub(super) fn awaited_machine(&self) -> Option<NodeId> {
-        let startup = &self.startup;
-        let steps = self
-            .guests
-            .iter()
-            .filter(|it| it.role.is_setup())
-            .map(|it| it.id);
-        let blockers = startup.waiting.iter().flat_map(|id| self.blockers_of(*id));
-        let mut awaited = blockers
-            .chain(startup.unhealthy.keys().copied())
-            .chain(steps);
-        let found = awaited.find(|id| !self.is_up(*id) && !startup.waiting.contains(id));
-        found.or(startup.waiting.first().copied())
+    pub fn awaited_machine(&self, guests: &Guests, now_us: u64) -> Option<NodeId> {
+        let needed = self.waiting.iter().flat_map(|id| self.needed_by(*id));
+        let mut awaited = needed
+            .chain(self.unhealthy.keys().copied())
+            .chain(guests.ids(GuestRole::is_setup));
+        let found =
+            awaited.find(|id| !self.is_up(&guests[*id], now_us) && !self.waiting.contains(id));
+        found.or(self.waiting.first().copied())
     }
 
-    fn blockers_of(&self, id: NodeId) -> impl Iterator<Item = NodeId> {
-        let after = self.cluster.host_of(id).after.iter();
-        after
-            .map(|index| self.guests[*index].id)
-            .filter(|id| !self.is_up(*id))
+    /// The machines in its `after`.
+    fn needed_by(&self, id: NodeId) -> impl Iterator<Item = NodeId> {
+        self.cluster.host_of(id).after.iter().copied().map(id_at)
     }
 
     /// What a machine that is not up lacks.
-    pub(super) fn lack_of(&self, id: NodeId) -> String {
-        let role = self.guests[id.0 as usize - 1].role;
-        match self.startup.unhealthy.get(&id) {
+    pub fn lack_of(&self, guest: &GuestState) -> String {
+        let role = guest.role;
+        match self.unhealthy.get(&guest.id) {
             Some(_) => format!("the `health` of {role} has not succeeded"),
             None if role.is_setup() => format!("the step {role} has not succeeded"),
             None => format!("{role} is not up"),
         }
     }
 
-    pub(super) fn review_startup(&mut self) {
-        let now_us = self.world.now_us;
-        for id in self.startup.waiting.clone() {
-            if self.blockers_of(id).next().is_none() {
-                self.startup.waiting.remove(&id);
-                self.world.boot_in(id, 0);
-            }
-        }
-        let checks = self.startup.unhealthy.iter();
-        for (id, job, due_us) in Vec::from_iter(checks.map(|(id, it)| (*id, it.job, it.due_us))) {
-            match job {
-                Some(job) if now_us >= self.jobs.running[&job].started_us + HEALTH_TIMEOUT_US => {
-                    self.kill_job(job);
-                }
-                None if now_us >= due_us && self.can_start_job(id) => {
-                    let job = self.start_job(id, HEALTH_JOB, "health".to_owned());
-                    self.startup.unhealthy.entry(id).or_default().job = Some(job);
-                }
-                _ => {}
-            }
-        }
-        if self.stage == Stage::Starting {
-            self.begin_faults_if_ready();
-        }
+    /// The machines that may now start for the first time.
+    pub fn take_unblocked(&mut self, guests: &Guests, now_us: u64) -> Vec<NodeId> {
+        let is_up = |id: NodeId| self.is_up(&guests[id], now_us);
+        let waiting = self.waiting.iter().copied();
+        let unblocked = Vec::from_iter(waiting.filter(|id| self.needed_by(*id).all(is_up)));
+        self.waiting.retain(|id| !unblocked.contains(id));
+        unblocked
     }
 
-    pub(super) fn health_check_ended(
+    pub fn health_orders(
+        &self,
+        jobs: &Jobs,
+        now_us: u64,
+        can_start_job: impl Fn(NodeId) -> bool,
+    ) -> Vec<HealthOrder> {
+        let order = |(id, check): (&NodeId, &HealthCheck)| match check.job {
+            Some(job) if now_us >= jobs.get(job).started_us + HEALTH_TIMEOUT_US => {
+                Some(HealthOrder::Kill(job))
+            }
+            None if now_us >= check.due_us && can_start_job(*id) => Some(HealthOrder::Start(*id)),
+            _ => None,
+        };
+        self.unhealthy.iter().filter_map(order).collect()
+    }
+
+    pub fn note_health_job(&mut self, id: NodeId, job: u64) {
+        self.unhealthy.entry(id).or_default().job = Some(job);
+    }
+
+    /// Any job has ended. Returns whether that makes its machine healthy.
+    pub fn follow_job(
         &mut self,
         number: u64,
         job: &RunningJob,
         status: Option<ExitStatus>,
-    ) {
-        let check = self.startup.unhealthy.get_mut(&job.machine);
-        let Some(check) = check.filter(|it| it.job == Some(number)) else {
-            return;
+        now_us: u64,
+    ) -> bool {
+        let check = self.unhealthy.get_mut(&job.machine);
+        let Some(check) = check.filter(|check| check.job == Some(number)) else {
+            return false;
         };
-        if status.is_some_and(|it| it.success()) {
-            self.startup.unhealthy.remove(&job.machine);
-            self.trace_program(job.machine, LineKind::Log, "log", || "(healthy)".to_owned());
-            self.mark_up(job.machine);
+        let is_healthy = status.is_some_and(|status| status.success());
+        if is_healthy {
+            self.unhealthy.remove(&job.machine);
         } else {
             *check = HealthCheck {
                 job: None,
-                due_us: self.world.now_us + RETRY_US,
-                complaint: job
-                    .last_lines
-                    .back()
-                    .map(|it| excerpt(it, FAILURE_CHARS_MAX)),
+                due_us: now_us + RETRY_US,
+                complaint: (job.last_lines.back()).map(|line| excerpt(line, FAILURE_CHARS_MAX)),
             };
         }
+        is_healthy
     }
 
     /// The last words of the machine's health check, if that is failing.
-    pub(super) fn complaint_of(&self, id: NodeId) -> Option<&str> {
-        self.startup.unhealthy.get(&id)?.complaint.as_deref()
+    pub fn complaint_of(&self, id: NodeId) -> Option<&str> {
+        self.unhealthy.get(&id)?.complaint.as_deref()
     }
 
-    /// The faults have ended, so each node that must serve must be healthy again.
-    pub(super) fn recheck_health(&mut self) {
-        for node in self.required_nodes() {
-            let role = self.guest(node).role;
-            let is_exempt =
-                self.cluster.exempt_nodes.contains(&role) && !self.cluster.is_helper(node);
-            if self.cluster.host_of(node).health.is_some() && !is_exempt {
-                self.startup.unhealthy.insert(node, HealthCheck::default());
-            }
+    /// The faults have ended, and this node must serve, so it must be healthy again.
+    pub fn recheck_health(&mut self, node: &GuestState) {
+        let cluster = &self.cluster;
+        let is_exempt = cluster.exempt_nodes.contains(&node.role) && !cluster.is_helper(node.id);
+        if cluster.host_of(node.id).health.is_some() && !is_exempt {
+            self.unhealthy.insert(node.id, HealthCheck::default());
         }
     }
 
-    pub(super) fn unhealthy_node(&self) -> Option<Unserved> {
-        let machine = *self.startup.unhealthy.keys().next()?;
-        let what = self.lack_of(machine);
+    pub fn unhealthy_node(&self, guests: &Guests) -> Option<Unserved> {
+        let machine = *self.unhealthy.keys().next()?;
+        let what = self.lack_of(&guests[machine]);
         Some(Unserved { machine, what })
     }
 
     /// A setup step is tried until it succeeds. A helper may end once its work is done.
-    pub(super) fn support_exited(&mut self, id: NodeId, role: GuestRole, status: ExitStatus) {
-        self.kill_guest(id);
-        let mut commands = self.composer.iter().flat_map(|it| &it.commands);
-        if commands.any(|it| it.machine == id) {
-            let why =
-                format!("the helper {role} has ended ({status}), so its test commands can't run");
-            self.give_up(why, &[id]);
-        } else if status.success() {
-            self.trace_program(id, LineKind::Log, "log", || "(has succeeded)".to_owned());
-            self.startup.succeeded.insert(id);
-            self.startup.unhealthy.remove(&id);
-        } else if role.is_setup() {
-            self.guest(id).log.push(format!("({status})"));
-            self.world.boot_in(id, RETRY_US);
+    pub fn support_exited(&mut self, guest: &GuestState, status: ExitStatus) -> SupportExit {
+        if status.success() {
+            self.succeeded.insert(guest.id);
+            self.unhealthy.remove(&guest.id);
+            SupportExit::Succeeded
+        } else if guest.role.is_setup() {
+            SupportExit::Retry { wait_us: RETRY_US }
         } else {
-            self.give_up(format!("the helper {role} has ended ({status})"), &[id]);
+            SupportExit::Lost
         }
     }
 }

@@ -52,6 +52,13 @@ pub struct TestCommand {
     pub job: usize,
 }
 
+impl TestCommand {
+    /// The name of its rule, and of the point that it reaches when it succeeds.
+    pub fn rule_name(&self) -> String {
+        format!("{self} exits with 0")
+    }
+}
+
 impl fmt::Display for TestCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.template, self.name)

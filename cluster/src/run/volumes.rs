@@ -4,12 +4,12 @@ use std::io;
 
 use afterimage_disk::disk::SimFs;
 use afterimage_disk::fs::{FileExt, Fs};
-use afterimage_engine::NodeId;
 use afterimage_guest::__private::{Layer, LayerEntry};
 
-use super::ProgramRun;
-
-fn write_all(disk: &SimFs, files: &Layer) -> io::Result<()> {
+pub(super) fn fill(disk: &SimFs, files: &Layer) -> io::Result<()> {
+    if files.is_empty() {
+        return Ok(());
+    }
     let process = disk.process();
     for (path, entry) in files {
         match entry {
@@ -24,14 +24,4 @@ fn write_all(disk: &SimFs, files: &Layer) -> io::Result<()> {
     // These are no operations of the node's program.
     disk.take_ops();
     Ok(())
-}
-
-impl ProgramRun {
-    pub(super) fn fill_new_disk(&mut self, node: NodeId) {
-        let files = &self.disk_files[node.0 as usize - 1];
-        if !files.is_empty() {
-            let written = write_all(&self.world.machine(node).disk, files);
-            self.unless_broken(node, written.map_err(Into::into));
-        }
-    }
 }

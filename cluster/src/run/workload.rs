@@ -1,153 +1,194 @@
-//! Follows what the clients and the probe print.
+//! Keeps the clients' history, and passes each of its entries on to the checks of the service.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use afterimage_engine::NodeId;
-use afterimage_history::__private::{DataModel, LiveEntry, Operations, is_invocation};
-use afterimage_history::Done;
-use afterimage_sim::plan::Milestone;
+use afterimage_history::__private::{
+    DataModel, Isolation, LiveEntry, LiveHistory, Operations, is_invocation,
+};
+use afterimage_history::{Done, Model};
 use serde_json::Value;
 
-use super::ProgramRun;
-use super::quotes::LastSuccess;
-use crate::check::contacts::{Contacts, Involved};
-use crate::check::majority::MajorityWrites;
-use crate::model::{Actors, GuestRole, LineKind, excerpt};
+use super::guests::Guests;
+use crate::check::contacts::Involved;
+use crate::check::nodes::NodeService;
+use crate::check::service::{Service, Unserved};
+use crate::check::survivors::Survivors;
+use crate::check::wrong_read::Answerers;
+use crate::file::ClusterFile;
+use crate::model::{Actors, GapKind, GuestRole, LineKind, RunGaps, excerpt};
 
-const SHOWN_CHARS: usize = 100;
 const PROCESS_CHARS_MAX: usize = 24;
 /// Antithesis's SDK for Python prints this when it is imported.
 const SDK_GREETING: &str = "Assertion output will be sent to: ";
 
-#[derive(Default)]
-pub(super) struct ClientState {
-    /// The length of the history when the latest packet arrived.
-    pub heard_at_line: usize,
-    pub contacts: Contacts,
-    /// Data has arrived since its last operation ended.
-    pub has_new_data: bool,
-    /// Whether data has arrived for any of its reads after the faults. `None` without such a read.
-    pub has_fetched: Option<bool>,
-    /// A node has this too.
-    pub last_success: LastSuccess,
-    /// The open operations that began after the faults, by their lines, and whether each is a write.
-    open: BTreeMap<usize, bool>,
-}
-
 /// What the simulator knows about a line of the history.
+#[derive(Clone, Copy)]
 pub(super) struct Origin {
     pub is_final: bool,
     /// The node that an adapter was told to ask.
     pub node: Option<GuestRole>,
 }
 
-impl ProgramRun {
-    /// Whether this line of a client's standard output is more than a message for its log.
-    pub fn is_for_history(&self, id: NodeId, line: &str) -> bool {
-        if self.is_adapter(id) {
-            return line.trim_start().starts_with('{');
+/// A line that the history has taken.
+pub(super) struct AddedEntry {
+    pub entry: LiveEntry,
+    pub involved: Involved,
+    /// For the trace.
+    pub kind: LineKind,
+    /// It ends a successful write, but the client has received nothing since it printed the invocation.
+    /// An invocation that is printed late would make a correct system look wrong.
+    pub is_invoked_late: bool,
+}
+
+impl AddedEntry {
+    pub fn verb(&self) -> &'static str {
+        match self.entry.done {
+            None => "invoke",
+            Some(Done::Ok) => "ok",
+            Some(Done::Fail) => "fail",
+            Some(Done::Info) => "info",
         }
-        match self.cluster.model {
+    }
+
+    /// An adapter's library may acknowledge a write without an answer from the node.
+    pub fn writer(&self) -> Option<NodeId> {
+        let Involved {
+            answerer, asked, ..
+        } = &self.involved;
+        answerer.or(asked.last().copied())
+    }
+}
+
+pub(super) struct Workload {
+    model: Option<DataModel>,
+    /// It stays empty without a model.
+    pub history: LiveHistory,
+    pub answerers: Answerers,
+    pub nodes: NodeService,
+    service: Service,
+    survivors: Survivors,
+    /// The length of the history when the faults ended.
+    healed_line: Option<usize>,
+    /// The keys with an acknowledged write from before that.
+    old_keys: BTreeSet<String>,
+    /// Those of them that no client has read since.
+    unread_keys: BTreeSet<String>,
+    /// The successful writes before the faults ended.
+    pub early_writes: u64,
+}
+
+impl Workload {
+    pub fn new(cluster: &ClusterFile, first_adapter: Option<NodeId>) -> Self {
+        let model = cluster.model;
+        let nodes = cluster.machines.iter().filter(|role| role.is_node());
+        let exempt = nodes.map(|role| model.is_none() || cluster.exempt_nodes.contains(role));
+        let roles = (1..).map(NodeId).zip(cluster.machines.iter().copied());
+        Workload {
+            model,
+            history: LiveHistory::new(model.unwrap_or(DataModel::Linear(Model::Register))),
+            answerers: Answerers::new(),
+            nodes: NodeService::new((1..).map(NodeId).zip(exempt)),
+            service: match first_adapter {
+                Some(first) => Service::of_adapters(first),
+                None => Service::new(roles.filter(|_| model.is_some())),
+            },
+            survivors: Survivors::default(),
+            healed_line: None,
+            old_keys: BTreeSet::new(),
+            unread_keys: BTreeSet::new(),
+            early_writes: 0,
+        }
+    }
+
+    /// Whether this line of a client that is no adapter is more than a message for its log.
+    pub fn is_for_history(&self, line: &str) -> bool {
+        match self.model {
             Some(_) => !line.starts_with(SDK_GREETING),
             None => is_invocation(line),
         }
     }
 
-    /// Tells the check of each node where operations hang.
-    pub fn review_waits(&mut self, now_us: u64) {
-        for ClientState { open, contacts, .. } in self.guests.iter().map(|it| &it.client) {
-            for (invoked, is_write) in open {
-                for node in contacts.awaited(*invoked) {
-                    self.nodes.note_wait(node, *is_write, now_us);
-                }
-            }
+    /// A node has stopped.
+    pub fn note_stop(&mut self) {
+        self.survivors.note_stop(self.history.lines);
+    }
+
+    pub fn end_faults(&mut self) {
+        self.healed_line = Some(self.history.lines);
+    }
+
+    /// Whether the faults have ended, and the key has an acknowledged write from before that.
+    pub fn is_old_key(&self, key: &str) -> bool {
+        self.healed_line.is_some() && self.old_keys.contains(key)
+    }
+
+    pub fn has_unread_keys(&self) -> bool {
+        !self.unread_keys.is_empty()
+    }
+
+    /// Without a model, nothing needs to be read.
+    pub fn has_read(&self, client: NodeId) -> bool {
+        self.model.is_none() || self.service.has_read(client)
+    }
+
+    /// A client or a node that still lacks service since the faults ended at `healed_us`.
+    pub fn review_service(
+        &mut self,
+        guests: &Guests,
+        now_us: u64,
+        healed_us: u64,
+        limit_us: u64,
+    ) -> Option<Unserved> {
+        for guest in guests.iter() {
+            guest.client.note_waits(&mut self.nodes, now_us);
         }
+        (self.service.unserved()).or_else(|| self.nodes.unserved(now_us, healed_us, limit_us))
     }
 
-    pub fn restart_outage(&mut self) {
-        self.majority.iter_mut().for_each(MajorityWrites::restart);
-    }
-
-    /// The best guess among the nodes that run.
-    pub fn guess_leader(&self) -> Option<NodeId> {
-        let nodes = (1..=self.cluster.servers.into()).map(NodeId);
-        // Where followers pass writes on, an acknowledgement says nothing about the leader.
-        let hub = (self.traffic.hub())
-            .filter(|id| self.nodes.share_writes() && !self.cluster.is_helper(*id));
-        let mut guesses = self
-            .probed_leader
-            .into_iter()
-            .chain(hub)
-            .chain(self.last_writer)
-            .chain(nodes);
-        guesses.find(|id| self.guests[id.0 as usize - 1].started_us.is_some())
-    }
-}
-
-impl ProgramRun {
-    pub(super) fn take_client_line(&mut self, id: NodeId, line: &str) {
-        if self.is_adapter(id) {
-            return self.take_answer(id, line);
-        }
-        let role = self.guest(id).role;
-        if self.cluster.model.is_none() {
-            let why = format!(
-                "{role} has printed an operation, but the file has no `model` to check it against: {line}"
-            );
-            return self.refuse_setup(excerpt(&why, 4 * SHOWN_CHARS), &[]);
-        }
-        let is_final = role == GuestRole::Final;
-        self.add_to_history(
-            id,
-            line,
-            Origin {
-                is_final,
-                node: None,
-            },
-        );
-    }
-
-    /// A node has stopped or started.
-    pub(super) fn note_restart(&mut self) {
-        if let Some(adapters) = &mut self.adapters {
-            adapters.note_restart();
-        }
-    }
-
-    pub(super) fn add_to_history(&mut self, id: NodeId, text: &str, origin: Origin) {
-        self.world.recorder.add_to_digest(&text);
-        let role = self.guest(id).role;
+    /// The machine `id` has printed `text`. The error says why that is no line of a history.
+    pub fn add(
+        &mut self,
+        guests: &mut Guests,
+        id: NodeId,
+        text: &str,
+        origin: Origin,
+        now_us: u64,
+    ) -> Result<AddedEntry, String> {
+        let role = guests[id].role;
         // An earlier process may have left an operation open.
-        let name = match self.guest(id).starts {
+        let name = match guests[id].starts {
             starts @ 2.. if role == GuestRole::Final => format!("{role}{starts}"),
             _ => role.to_string(),
         };
-        let entry = match self.history.add(&name, origin.is_final, text) {
-            Ok(entry) => entry,
-            Err(wrong) => {
-                let why = format!("{role} has printed a bad history ({wrong}): {text}");
-                self.is_trustworthy = false;
-                return self.refuse_setup(excerpt(&why, 4 * SHOWN_CHARS), &[id]);
-            }
-        };
-        let line = self.history.lines;
-        let involved = self.guest(id).client.contacts.since(entry.invoked);
-        let verb = match entry.done {
-            None => "invoke",
-            Some(Done::Ok) => "ok",
-            Some(Done::Fail) => "fail",
-            Some(Done::Info) => "info",
-        };
-        let contact = (self.guest(id).client.contacts).follow(entry.invoked, entry.done);
-        if entry.done == Some(Done::Ok) {
-            let now_us = self.world.now_us;
+        let entry = (self.history.add(&name, origin.is_final, text))
+            .map_err(|wrong| format!("{role} has printed a bad history ({wrong}): {text}"))?;
+        let has_succeeded = entry.done == Some(Done::Ok);
+        let is_after_faults = (self.healed_line).is_some_and(|healed| entry.invoked > healed);
+        let is_transaction = matches!(self.history.operations, Operations::Transactions(..));
+        let is_read = !entry.is_write || entry.is_conditional || is_transaction;
+
+        let client = &mut guests[id].client;
+        let involved = client.contacts.since(entry.invoked);
+        let contact = client.contacts.follow(entry.invoked, entry.done);
+        if is_after_faults {
+            client.follow_open(&entry);
+        }
+        client.follow_fetches(entry.done, is_read && is_after_faults);
+        let is_unheard = origin.node.is_none() && client.heard_at_line < entry.invoked;
+
+        self.follow_service(id, &entry, &involved, is_after_faults.then_some(now_us));
+        if has_succeeded {
             (self.answerers).extend(involved.answerer.map(|node| (entry.invoked, node)));
             for machine in involved.answerer.into_iter().chain([id]) {
-                (self.guest(machine).client.last_success).note(entry.is_write, now_us);
+                (guests[machine].client.last_success).note(entry.is_write, now_us);
             }
+            self.follow_keys(&entry, text, is_after_faults);
         }
+        let has_written = has_succeeded && entry.is_write;
+        self.early_writes += u64::from(has_written && !is_unheard && self.healed_line.is_none());
         let kind = LineKind::History {
-            line,
+            line: self.history.lines,
             invoked: entry.invoked,
             done: entry.done,
             actors: Box::new(Actors {
@@ -156,70 +197,38 @@ impl ProgramRun {
                 contact,
             }),
         };
-        self.trace_program(id, kind, verb, || excerpt(&entry.description, SHOWN_CHARS));
-        let healed_line = self.healed_line;
-        let is_after_faults = healed_line.is_some_and(|healed| entry.invoked > healed);
-        if is_after_faults {
-            self.service.follow(id, &entry);
-            let open = &mut self.guest(id).client.open;
-            match entry.done {
-                None => open.insert(entry.invoked, entry.is_write),
-                Some(_) => open.remove(&entry.invoked),
-            };
-        }
-        let after_faults_us = is_after_faults.then_some(self.world.now_us);
-        (self.nodes).follow(&entry, &involved, after_faults_us);
-        let old_key = (entry.key.as_ref()).filter(|key| self.old_keys.contains(*key));
-        if let (Some(key), Some(done)) = (old_key, entry.done)
-            && is_after_faults
-            && !entry.is_write
-        {
-            (self.nodes).follow_old_read(key, done, &involved, self.world.now_us);
-        }
-        self.follow_for_majority(&entry, &involved);
-        self.follow_fetches(id, &entry, is_after_faults);
-        if entry.done != Some(Done::Ok) {
-            return;
-        }
-        self.world.recorder.count_client_operation();
-        self.follow_keys(&entry, text, is_after_faults);
-        if entry.is_write {
-            // An invocation that is printed late would make a correct system look wrong.
-            if origin.node.is_none() && self.guest(id).client.heard_at_line < entry.invoked {
-                let why = format!(
-                    "{role} reports a successful write, but has received nothing since its invocation; \
-                     a client must print and flush the invocation before it sends the request"
-                );
-                self.is_trustworthy = false;
-                return self.refuse_setup(why, &[id]);
-            }
-            // An adapter's library may acknowledge a write without an answer from the node.
-            let writer = involved.answerer.or(involved.asked.last().copied());
-            self.last_writer = writer;
-            self.early_writes += u64::from(healed_line.is_none());
-            self.review_ack(entry.invoked);
-            self.world
-                .reach_milestone(writer, |it| it == Milestone::Commits);
-        }
-        self.readiness.has_served |= entry.is_write || origin.node.is_none();
-        self.begin_faults_if_ready();
+        Ok(AddedEntry {
+            entry,
+            involved,
+            kind,
+            is_invoked_late: has_written && is_unheard,
+        })
     }
 
-    /// One read that gets data is enough: a library may fetch many keys at once, or watch them.
-    fn follow_fetches(&mut self, id: NodeId, entry: &LiveEntry, is_after_faults: bool) {
-        let is_transaction = matches!(self.history.operations, Operations::Transactions(..));
-        let is_read = !entry.is_write || entry.is_conditional || is_transaction;
-        let client = &mut self.guest(id).client;
-        let has_new_data = entry.done.is_some() && std::mem::take(&mut client.has_new_data);
-        if entry.done == Some(Done::Ok) && is_after_faults && is_read {
-            client.has_fetched = client.has_fetched.max(Some(has_new_data));
+    /// `after_faults_us` is the present time, if the operation began after the faults.
+    fn follow_service(
+        &mut self,
+        client: NodeId,
+        entry: &LiveEntry,
+        involved: &Involved,
+        after_faults_us: Option<u64>,
+    ) {
+        if after_faults_us.is_some() {
+            self.service.follow(client, entry);
+        }
+        self.nodes.follow(entry, involved, after_faults_us);
+        let old_key = (entry.key.as_ref()).filter(|key| self.old_keys.contains(*key));
+        if let (Some(key), Some(done), Some(now_us)) = (old_key, entry.done, after_faults_us)
+            && !entry.is_write
+        {
+            self.nodes.follow_old_read(key, done, involved, now_us);
         }
     }
 
     /// Notes which written keys were read again. `entry` has succeeded, and `text` is its line.
     fn follow_keys(&mut self, entry: &LiveEntry, text: &str, is_after_faults: bool) {
         // In the other models, no write replaces another.
-        if matches!(self.cluster.model, Some(DataModel::Linear(_))) {
+        if matches!(self.model, Some(DataModel::Linear(_))) {
             let is_append = entry.is_write
                 && serde_json::from_str::<Value>(text).is_ok_and(|line| line["f"] == "append");
             self.survivors.follow(entry, is_append);
@@ -249,40 +258,24 @@ impl ProgramRun {
         }
     }
 
-    fn follow_for_majority(&mut self, entry: &LiveEntry, involved: &Involved) {
-        if let Some(majority) = &mut self.majority {
-            match entry.done {
-                Some(Done::Ok) if entry.is_write => self.note_successful_write(),
-                // A healthy cluster may fail a conditional operation.
-                Some(Done::Fail) if entry.is_conditional => {}
-                Some(Done::Fail | Done::Info) => {
-                    majority.note_failure(entry.invoked, &involved.asked);
+    /// The gaps in what the clients have read after the faults.
+    pub fn add_gaps(&self, guests: &Guests, gaps: &mut RunGaps) {
+        if !self.old_keys.is_empty() {
+            let kind = match self.model {
+                Some(DataModel::ListAppend(level)) if level < Isolation::StrictSerializable => {
+                    GapKind::NoFinalRead
                 }
-                Some(Done::Ok) | None => {}
-            }
+                _ => GapKind::UnreadKeys,
+            };
+            gaps.decide(self.has_unread_keys(), kind);
         }
-    }
-
-    /// A line that names no node, with or without a port, says that the probe knows of no leader.
-    pub(super) fn name_leader(&mut self, probe: NodeId, line: &str) {
-        let host = line.trim().split(':').next().unwrap_or_default();
-        let is_named = |id: &NodeId| {
-            let address = self.guests[id.0 as usize - 1].role.address();
-            self.cluster.host_of(*id).is_named(host) || address.to_string() == host
-        };
-        let Some(leader) = self.world.ids().into_iter().find(is_named) else {
-            return self.trace_program(probe, LineKind::Log, "log", || excerpt(line, SHOWN_CHARS));
-        };
-        self.probed_leader = Some(leader);
-        if !self.world.machine(leader).status.leader && !self.world.machine(leader).is_down() {
-            for machine in &mut self.world.machines {
-                machine.status.leader = machine.id == leader;
-            }
-            self.trace_program(leader, LineKind::Log, "leads", || {
-                "according to the probe".to_owned()
-            });
-            self.world
-                .reach_milestone(Some(leader), |it| it == Milestone::Leads);
+        let fetches = guests.iter().filter_map(|guest| guest.client.has_fetched);
+        if let Some(has_fetched) = fetches.max() {
+            gaps.decide(!has_fetched, GapKind::CachedReads);
+        }
+        self.survivors.add_gaps(gaps);
+        if let Operations::Collection(history) = &self.history.operations {
+            gaps.decide(history.has_unseen_elements(), GapKind::UnknownDequeues);
         }
     }
 }

@@ -1,0 +1,131 @@
+//! Follows the nodes' disks: records their operations, makes unsynced changes durable as they age if the
+//! plan asks for that, and notes what a power cut loses.
+
+use afterimage_disk::__private::{FLUSH_EVERY_US, FateRow, date_operations, expire_changes};
+use afterimage_disk::disk::{Fates, Keep, OpRecord};
+use afterimage_engine::NodeId;
+use afterimage_guest::__private::LayerLosses;
+use afterimage_sim::__private::external::world::Members;
+use afterimage_sim::trace::TraceEvent;
+
+use super::ProgramRun;
+use crate::model::{OldestLoss, excerpt};
+use crate::run::guest::Turn;
+use crate::run::stage::Stage;
+use crate::run::surroundings::find_hardware;
+use crate::run::volumes;
+
+/// A change may outlast its limit by this time.
+const EXPIRE_EVERY_US: u64 = 200_000;
+const PATHS_CHARS_MAX: usize = 200;
+
+impl ProgramRun {
+    pub(super) fn fill_new_disk(&mut self, node: NodeId) {
+        let files = &self.guests[node].software.disk_files;
+        let written = volumes::fill(&self.world.machine(node).disk, files);
+        self.unless_broken(node, written.map_err(Into::into));
+    }
+
+    /// Records the latest operations of a node's disk. Other machines have none.
+    pub(super) fn take_file_operations(&mut self, id: NodeId) -> Vec<OpRecord> {
+        let Some(hardware) = find_hardware(&self.world, id) else {
+            return Vec::new();
+        };
+        let now_us = self.world.now_us;
+        let ops = hardware.disk.take_ops();
+        if !ops.is_empty() {
+            date_operations(&hardware.disk, now_us);
+        }
+        for op in &ops {
+            let is_opening = !self.world.machine(id).is_up() || self.stage == Stage::Starting;
+            self.world.op_stats.count(is_opening, op);
+            self.world.fs_ops += 1;
+            self.guests[id].follow_operation(op, now_us, self.workload.history.lines);
+            self.record(Some(id), TraceEvent::Disk(op.clone()));
+        }
+        ops
+    }
+
+    /// Stops the node's process, writes all of its page cache to the disk, and drops that cache.
+    pub(super) fn shut_down(&mut self, node: NodeId) {
+        self.stop_if_running(node);
+        self.world.machine(node).disk.power_cut(&Fates::KeepAll);
+        self.guests[node].syncs.cut_power();
+    }
+
+    /// The faults that were armed on the old disk go with it.
+    pub(super) fn empty_disk(&mut self, node: NodeId) {
+        let disk = self.world.plan.new_disk(node);
+        let machine = self.world.machine(node);
+        (machine.disk, machine.armed_crash) = (disk, None);
+        machine.full_steps.clear();
+        self.guests[node].syncs.cut_power();
+        let profile = self.world.plan.disk.profile;
+        self.guests[node].machine.renew_container(profile);
+        self.fill_new_disk(node);
+    }
+
+    /// Comes at each review, whose times are multiples of its period.
+    pub(super) fn review_write_back(&mut self) {
+        let now_us = self.world.now_us;
+        if !self.world.plan.external.write_back || !now_us.is_multiple_of(EXPIRE_EVERY_US) {
+            return;
+        }
+        for node in self.world.ids() {
+            // Nothing bounds the time that a slow disk takes for its backlog.
+            if self.world.machine(node).slow_factor() > 1 {
+                continue;
+            }
+            if now_us.is_multiple_of(FLUSH_EVERY_US) {
+                self.take_turn(node, Turn::FlushMaps);
+            }
+            expire_changes(&self.world.machine(node).disk, now_us);
+            expire_changes(self.guests[node].machine.container_disk(), now_us);
+        }
+    }
+
+    pub(super) fn sync_disks(&mut self) {
+        for node in self.world.ids() {
+            self.take_turn(node, Turn::FlushMaps);
+            self.world.machine(node).disk.sync_all();
+            self.guests[node].machine.container_disk().sync_all();
+        }
+    }
+
+    /// The files outside a container's volumes have a disk of their own, so the trace gets their losses here.
+    pub(super) fn cut_power_of_containers(&mut self, node: NodeId, fates: &Fates) -> Keep {
+        let now_us = self.world.now_us;
+        let LayerLosses { kept, paths: lost } =
+            self.guests[node].machine.cut_power_of_containers(fates);
+        if !lost.is_empty() && self.world.recorder.has_walkthrough() {
+            let paths = Vec::from_iter(lost.iter().map(|path| format!("`{}`", path.display())));
+            let paths = excerpt(
+                &self.cluster.variables.mask(&paths.join(", ")),
+                PATHS_CHARS_MAX,
+            );
+            let text = || {
+                format!("(the power cut has lost unsynced changes outside its volumes: {paths})")
+            };
+            self.trace_log(node, "log", text);
+            self.trace.lost_outside.insert((node, now_us), paths);
+        }
+        kept
+    }
+
+    pub(super) fn note_oldest_loss(&mut self, node: NodeId, fates: &[FateRow]) {
+        let lost = fates.iter().filter(|fate| !fate.kept);
+        let dated = lost.filter_map(|fate| Some((fate.made_us?, &fate.path)));
+        let Some((made_us, path)) = dated.min() else {
+            return;
+        };
+        let is_of_first_start =
+            !self.world.plan.external.synced_start && made_us <= self.readiness.ready_us;
+        self.oldest_losses.push(OldestLoss {
+            node,
+            cut_us: self.world.now_us,
+            made_us,
+            path: path.clone(),
+            is_of_first_start,
+        });
+    }
+}
