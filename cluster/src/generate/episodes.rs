@@ -8,10 +8,12 @@ use afterimage_sim::__private::script::Script;
 use afterimage_sim::__private::{Action, Side, Step, Target};
 use afterimage_sim::plan::Milestone;
 
-use super::Episode;
 use super::operations::Agenda;
 use crate::file::ClusterFile;
 use crate::model::FaultClass;
+
+/// Adds its steps, and returns for how long their faults last.
+pub(super) type Episode = fn(&mut Episodes) -> u64;
 
 pub(super) struct Episodes {
     script: Script,

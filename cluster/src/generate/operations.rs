@@ -8,8 +8,7 @@ use afterimage_sim::__private::script::IDS_PER_EPISODE;
 use afterimage_sim::__private::{Action, Target};
 use afterimage_sim::plan::Milestone;
 
-use super::Episode;
-use super::episodes::Episodes;
+use super::episodes::{Episode, Episodes};
 use crate::file::ClusterFile;
 use crate::model::FaultClass;
 

@@ -2,7 +2,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use afterimage_history::__private::DataModel;
 use afterimage_history::Model;
-use afterimage_sim::__private::Step;
+use afterimage_sim::__private::script::IDS_PER_EPISODE;
+use afterimage_sim::__private::{Action, Step};
 
 use super::*;
 use crate::model::GuestRole;
