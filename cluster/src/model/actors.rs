@@ -3,7 +3,6 @@
 use std::fmt;
 
 use afterimage_engine::NodeId;
-use serde_json::{Value, json};
 
 use super::GuestRole;
 
@@ -48,21 +47,6 @@ impl Actors {
             Contact::AddressedTo(node) => format!("addressed to n{node}"),
             Contact::PerhapsAddressedTo(nodes) => format!("perhaps addressed to {}", any_of(nodes)),
         })
-    }
-
-    /// Adds the fields that `docs/internals/events.md` describes.
-    pub fn describe(&self, event: &mut Value) {
-        event["process"] = json!(self.process);
-        if let Some(GuestRole::Node(number)) = self.told {
-            event["to"] = json!(number);
-        }
-        match &self.contact {
-            Contact::AnsweredBy(node) => event["by"] = json!(node.0),
-            Contact::AnsweredByOneOf(nodes) => {
-                event["by_one_of"] = nodes.iter().map(|node| node.0).collect();
-            }
-            _ => {}
-        }
     }
 }
 
