@@ -28,6 +28,14 @@ pub(super) fn headline(history: &History, last: &Operation, nodes: &Answerers) -
         .unwrap_or(Headline::Contradiction)
 }
 
+/// What the reads after a wrong one show of the writes that it has missed.
+enum LaterReads {
+    SeeTheWrite,
+    /// All see the old value, also at a node that had the new one. Any other node may only be stale.
+    HolderMissesIt,
+    Inconclusive,
+}
+
 struct Key<'a> {
     operations: Vec<&'a Operation>,
     initial: &'a str,
@@ -67,31 +75,42 @@ impl Key<'_> {
         if missed.is_empty() {
             return None;
         }
-        let later = (self.operations.iter()).filter(|it| succeeded(it) > Some(ended));
-        let later_values = Vec::from_iter(later.filter_map(|it| Some((it.invoked, seen(it)?))));
-        let is_back = |&(invoked, value): &(usize, &str)| {
-            invoked > ended && missed.iter().any(|write| stored(write) == Some(value))
-        };
-        // A stale node answers like one that has lost the data, so the node that had the data must miss it too.
-        let is_holder = |node: &NodeId| {
-            let mut evidence = self.operations.iter().filter(|it| {
-                let value = seen(it).or(stored(it));
-                missed.iter().any(|write| stored(write) == value)
-            });
-            evidence.any(|it| self.nodes.get(&it.invoked) == Some(node))
-        };
-        let is_confirmed = |(invoked, _): &(usize, &str)| {
-            *invoked > ended && self.nodes.get(invoked).is_some_and(is_holder)
-        };
-        let stays_old = later_values.iter().any(is_confirmed)
-            && later_values.iter().all(|(_, other)| *other == value);
         let is_acknowledged = missed.iter().any(|write| succeeded(write).is_some());
-        Some(match (stays_old, is_acknowledged) {
-            _ if later_values.iter().any(is_back) => Headline::StaleRead,
-            (true, true) => Headline::WriteGone,
-            (true, false) => Headline::ReadDataGone,
-            (false, _) => Headline::MissedWrite,
-        })
+        Some(
+            match (self.later_reads(ended, value, &missed), is_acknowledged) {
+                (LaterReads::SeeTheWrite, _) => Headline::StaleRead,
+                (LaterReads::HolderMissesIt, true) => Headline::WriteGone,
+                (LaterReads::HolderMissesIt, false) => Headline::ReadDataGone,
+                (LaterReads::Inconclusive, _) => Headline::MissedWrite,
+            },
+        )
+    }
+
+    /// The wrong read has `ended` in this line, and has seen `old_value` in place of the `missed` writes.
+    fn later_reads(&self, ended: usize, old_value: &str, missed: &[&Operation]) -> LaterReads {
+        let is_missed = |value: Option<&str>| missed.iter().any(|write| stored(write) == value);
+        let mut reads = self.operations.clone();
+        reads.retain(|read| seen(read).is_some() && succeeded(read) > Some(ended));
+        let all_see_old_value = reads.iter().all(|read| seen(read) == Some(old_value));
+        // A read that overlaps the wrong one may have come first.
+        reads.retain(|read| read.invoked > ended);
+
+        let node_of = |operation: &&Operation| self.nodes.get(&operation.invoked);
+        let evidence = (self.operations.iter())
+            .filter(|operation| is_missed(seen(operation).or(stored(operation))));
+        let holders = Vec::from_iter(evidence.filter_map(node_of));
+        let has_holder_answered = reads
+            .iter()
+            .filter_map(node_of)
+            .any(|node| holders.contains(&node));
+
+        if reads.iter().any(|read| is_missed(seen(read))) {
+            LaterReads::SeeTheWrite
+        } else if all_see_old_value && has_holder_answered {
+            LaterReads::HolderMissesIt
+        } else {
+            LaterReads::Inconclusive
+        }
     }
 }
 
