@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use afterimage_engine::NodeId;
 use afterimage_history::Done;
+use afterimage_host::NodeId;
 
 use crate::model::Contact;
 

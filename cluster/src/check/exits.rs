@@ -4,7 +4,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 
 use afterimage_disk::disk::OpOutcome;
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 use afterimage_sim::__private::{Finding, RuleId};
 
 use crate::model::Exemption;

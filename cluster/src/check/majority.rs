@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 use afterimage_sim::__private::{Finding, RuleId};
 
 use crate::model::{Exemption, ProgramFinding};

@@ -6,9 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_engine::NodeId;
 use afterimage_history::__private::LiveEntry;
 use afterimage_history::Done;
+use afterimage_host::NodeId;
 
 use super::contacts::Involved;
 use super::service::Unserved;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_engine::NodeId;
 use afterimage_history::__private::LiveEntry;
 use afterimage_history::Done;
+use afterimage_host::NodeId;
 use afterimage_sim::__private::{Finding, RuleId};
 
 use self::SinceHealing::{Succeeded, Tried, Untried};

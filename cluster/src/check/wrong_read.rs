@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_engine::NodeId;
 use afterimage_history::{Call, Done, History, Operation};
+use afterimage_host::NodeId;
 
 use crate::model::Headline;
 

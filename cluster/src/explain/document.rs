@@ -233,7 +233,7 @@ fn event_of<'a>(
 
 #[cfg(test)]
 mod tests {
-    use afterimage_engine::NodeId;
+    use afterimage_host::NodeId;
 
     use super::*;
     use crate::model::Actors;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use afterimage_engine::NodeId;
 use afterimage_history::__private::DataModel;
+use afterimage_host::NodeId;
 
 use super::{VariableSources, VariableValues};
 use crate::known::KnownText;

@@ -2,7 +2,7 @@
 //! without any of that, nothing here draws a number.
 
 use afterimage_disk::disk::DamageKind;
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 use afterimage_sim::__private::external::{Loss, damage_in};
 use afterimage_sim::__private::script::IDS_PER_EPISODE;
 use afterimage_sim::__private::{Action, Target};

@@ -148,9 +148,7 @@ fn a_plan_damages_only_a_minority() {
 #[test]
 fn nodes_are_upgraded_once_each_alone_and_under_faults() {
     let mut cluster = described(3, &[FaultClass::Partition]);
-    cluster.runbook.upgrades = (1..=3)
-        .map(|id| (afterimage_engine::NodeId(id), 0))
-        .collect();
+    cluster.runbook.upgrades = (1..=3).map(|id| (afterimage_host::NodeId(id), 0)).collect();
     let mut orders = BTreeSet::new();
     let mut ends_mixed = false;
     for plan in plans(cluster) {

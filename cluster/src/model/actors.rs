@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::GuestRole;
 

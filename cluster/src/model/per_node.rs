@@ -3,7 +3,7 @@
 use std::ops::{Index, IndexMut};
 use std::slice;
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 /// The values are in the order of the IDs, which count from 1.
 #[derive(Debug, Clone)]

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 use afterimage_sim::__private::external::ActionName;
 use serde::Deserialize;
 

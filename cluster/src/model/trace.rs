@@ -6,9 +6,9 @@ use std::fmt;
 
 use afterimage_disk::disk::{OpRecord, VERB};
 use afterimage_disk::recording::Frame;
-use afterimage_engine::NodeId;
 use afterimage_history::__private::{Anomaly, Isolation};
 use afterimage_history::Done;
+use afterimage_host::NodeId;
 
 use super::{Actors, GuestRole};
 

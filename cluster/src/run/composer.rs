@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use afterimage_disk::rng::SimRng;
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::test_commands::CommandKind::{
     Anytime, Eventually, Finally, First, Parallel, Serial, Singleton,

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::mem;
 
 use afterimage_disk::disk::{OpKind, OpOutcome, OpRecord};
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 use afterimage_sim::__private::external::StepNote::{self, Described, Done, Skipped};
 
 use super::guests::Guests;

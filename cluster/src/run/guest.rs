@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use afterimage_disk::disk::{OpKind, OpRecord, SimFs};
 use afterimage_disk::rng::hash;
-use afterimage_engine::NodeId;
 use afterimage_guest::__private::{
     Conditions, Event, GuestError, Layer, Machine, Packet, PacketKind, Program,
 };
+use afterimage_host::NodeId;
 
 use super::clients::ClientState;
 use super::early_acks::Syncs;

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 use std::ops::{Deref, DerefMut};
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::guest::GuestState;
 use crate::model::{GuestRole, PerNode};

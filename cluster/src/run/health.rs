@@ -1,6 +1,6 @@
 //! Tells the check of `available_within` which nodes the faults have spared.
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::guest::GuestState;
 use super::guests::Guests;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 const PACKETS_KEPT: usize = 24;
 

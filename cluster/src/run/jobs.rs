@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use afterimage_engine::NodeId;
 use afterimage_guest::__private::GuestError;
+use afterimage_host::NodeId;
 
 use super::guest::GuestState;
 

@@ -1,6 +1,6 @@
 //! Guesses which node leads, for the steps that aim at the leader.
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::guests::Guests;
 use super::hub::Traffic;

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 use std::sync::Arc;
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 use afterimage_sim::__private::external::ActionName;
 use afterimage_sim::__private::external::StepNote::{self, Described, Done, Skipped};
 use afterimage_sim::__private::external::world::Duty;

@@ -1,6 +1,6 @@
 //! Decides where the logs begin that a violation or a refusal quotes.
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 use afterimage_sim::__private::RuleId;
 
 use super::guests::Guests;

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::composer::Composer;
 use super::guests::Guests;

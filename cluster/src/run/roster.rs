@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 use afterimage_sim::__private::external::world::Duty;
 
 use super::guest::GuestState;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use afterimage_disk::__private::SyncTarget;
 use afterimage_disk::disk::{OpKind, OpOutcome, OpRecord};
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::guest::GuestState;
 use super::guests::Guests;

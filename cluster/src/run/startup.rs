@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitStatus;
 use std::sync::Arc;
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::guest::GuestState;
 use super::guests::Guests;

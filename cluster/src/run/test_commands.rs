@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
 
-use afterimage_engine::NodeId;
 use afterimage_guest::__private::Program;
+use afterimage_host::NodeId;
 
 use super::image_files::ImageFiles;
 use crate::file::{ClusterFile, MachineCommand};

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use afterimage_engine::NodeId;
 use afterimage_history::__private::{
     DataModel, Isolation, LiveEntry, LiveHistory, Operations, is_invocation,
 };
 use afterimage_history::{Done, Model};
+use afterimage_host::NodeId;
 use serde_json::Value;
 
 use super::guests::Guests;

@@ -4,7 +4,7 @@
 //! A trial must strike between two packets of a protocol that it does not know. So it guesses how many packets
 //! come before a vote, such as a greeting or a pre-vote.
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 use afterimage_sim::__private::external::{every_data, message_kind};
 use afterimage_sim::__private::script::{OUTAGE_MS_MAX, sends};
 use afterimage_sim::__private::{Action, Side, Target};

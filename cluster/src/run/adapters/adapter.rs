@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use afterimage_disk::rng::{SimRng, hash};
-use afterimage_engine::NodeId;
 use afterimage_history::__private::DataModel;
+use afterimage_host::NodeId;
 use serde_json::Value;
 
 use super::floods::Flood;

@@ -1,6 +1,6 @@
 //! Carries out the operator's tasks.
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 use afterimage_sim::__private::external::world::{self, Duty, Members};
 use afterimage_sim::trace::TraceEvent;
 

@@ -1,7 +1,7 @@
 //! Sends the requests of adapters, and passes each operation of a client on.
 
-use afterimage_engine::NodeId;
 use afterimage_history::Done;
+use afterimage_host::NodeId;
 use afterimage_sim::plan::Milestone;
 
 use super::ProgramRun;

@@ -1,8 +1,8 @@
 //! Ends a run before its time: with a violation, or without a verdict.
 
 use afterimage_disk::disk::OpRecord;
-use afterimage_engine::NodeId;
 use afterimage_guest::__private::GuestError;
+use afterimage_host::NodeId;
 use afterimage_sim::__private::external::report_progress;
 use afterimage_sim::__private::external::world::Members;
 use afterimage_sim::__private::{Finding, Refusal};

@@ -2,7 +2,7 @@
 
 use std::process::ExitStatus;
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 use afterimage_sim::__private::external::world::{self, Members};
 use afterimage_sim::trace::TraceEvent;
 

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use afterimage_disk::__private::FateRow;
 use afterimage_disk::disk::{Fates, Keep};
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 use afterimage_sim::__private::external::world::{
     self, Duty, Link, Members, SimNet, Stop, Traits, Woken, World,
 };

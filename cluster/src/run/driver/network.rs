@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use afterimage_disk::disk::{OpKind, OpRecord};
-use afterimage_engine::NodeId;
 use afterimage_guest::__private::{Packet, PacketKind};
+use afterimage_host::NodeId;
 use afterimage_sim::__private::external::covers_packet;
 use afterimage_sim::__private::external::world::{self, Members};
 use afterimage_sim::member::{Claim, Sent, Wire};

@@ -2,8 +2,8 @@
 
 use std::os::unix::process::ExitStatusExt;
 
-use afterimage_engine::NodeId;
 use afterimage_guest::__private::{Event, Stream};
+use afterimage_host::NodeId;
 use afterimage_sim::plan::Milestone;
 
 use super::ProgramRun;

@@ -3,8 +3,8 @@
 use std::mem;
 
 use afterimage_disk::disk::SimFs;
-use afterimage_engine::NodeId;
 use afterimage_guest::__private::{Event, GuestError};
+use afterimage_host::NodeId;
 use afterimage_sim::__private::external::StepNote::Described;
 use afterimage_sim::__private::external::world::{self, Members, ProcessState};
 use afterimage_sim::plan::Milestone;

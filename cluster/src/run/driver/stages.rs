@@ -1,6 +1,6 @@
 //! Moves a run through its stages, and watches the service on the way.
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 use afterimage_sim::__private::external::world::Members;
 use afterimage_sim::trace::TraceEvent;
 

@@ -3,7 +3,7 @@
 use std::mem;
 
 use afterimage_disk::disk::{Damage, Fates, OpOutcome, OpRecord};
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 use afterimage_sim::__private::Action;
 use afterimage_sim::__private::external::DISK_WIPED;
 use afterimage_sim::__private::external::StepNote::{self, Described, Done, Skipped};
