@@ -33,18 +33,22 @@ mod shrink;
 
 mod subject;
 
-/// What the command line needs. It is outside of the promise of compatibility.
+pub use compose::{ComposeOptions, Converted, convert_compose};
+pub use explain::telling_time;
+pub use file::ClusterFile;
+pub use known::{KnownText, Ruling, Signature, Triage, kind_of, signature_groups, triage};
+pub use model::{
+    CoreFile, FaultClass, Focus, Gap, GapClass, GapKind, GapState, Halt, Harm, ImageOptions,
+    NodeFiles, ProgramFacts, ProgramFinding, ProgramOutcome, Start, TellingTime, millis,
+};
+pub use subject::{Cluster, ProgramRunner};
+
 #[doc(hidden)]
 pub mod __private {
-    pub use crate::compose::{ComposeOptions, Converted, convert_compose};
-    pub use crate::explain::telling_time;
-    pub use crate::file::ClusterFile;
-    pub use crate::known::{
-        KnownText, Ruling, Signature, Triage, kind_of, signature_groups, triage,
+    pub use crate::{
+        Cluster, ClusterFile, ComposeOptions, Converted, CoreFile, FaultClass, Focus, Gap,
+        GapClass, GapKind, GapState, Halt, Harm, ImageOptions, KnownText, NodeFiles, ProgramFacts,
+        ProgramFinding, ProgramOutcome, ProgramRunner, Ruling, Signature, Start, TellingTime,
+        Triage, convert_compose, kind_of, millis, signature_groups, telling_time, triage,
     };
-    pub use crate::model::{
-        CoreFile, FaultClass, Focus, Gap, GapClass, GapKind, GapState, Halt, Harm, ImageOptions,
-        NodeFiles, ProgramFacts, ProgramFinding, ProgramOutcome, Start, TellingTime, millis,
-    };
-    pub use crate::subject::{Cluster, ProgramRunner};
 }

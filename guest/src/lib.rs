@@ -21,13 +21,17 @@ mod tracee;
 mod tracer_thread;
 mod vdso;
 
-/// What the command line needs. It is outside of the promise of compatibility.
+pub use interface::{
+    ASSERTIONS_PATH, Conditions, Container, Core, Event, GuestError, Layer, LayerEntry,
+    LayerLosses, Program, Setup, Stream,
+};
+pub use machine::Machine;
+pub use objects::{Packet, PacketKind};
+
 #[doc(hidden)]
 pub mod __private {
-    pub use crate::interface::{
+    pub use crate::{
         ASSERTIONS_PATH, Conditions, Container, Core, Event, GuestError, Layer, LayerEntry,
-        LayerLosses, Program, Setup, Stream,
+        LayerLosses, Machine, Packet, PacketKind, Program, Setup, Stream,
     };
-    pub use crate::machine::Machine;
-    pub use crate::objects::{Packet, PacketKind};
 }

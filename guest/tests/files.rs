@@ -6,7 +6,7 @@ use std::process::Command;
 use afterimage_disk::disk::{
     CrashPoint, CrashTrigger, Damage, DamageKind, FailTrigger, Fates, FaultKind, Profile, SimFs,
 };
-use afterimage_guest::__private::GuestError;
+use afterimage_guest::GuestError;
 use afterimage_prerequisites::require;
 
 use crate::support::{Node, compiled, machines, program, shell};

@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Command;
 
-use afterimage_guest::__private::Setup;
+use afterimage_guest::Setup;
 use afterimage_prerequisites::require;
 
 use crate::support::{Node, compiled, machines, program, setup, shell};

@@ -1,6 +1,6 @@
 //! A machine's `/proc` shows its own processes and sockets to the usual tools, and nothing else.
 
-use afterimage_guest::__private::Setup;
+use afterimage_guest::Setup;
 use afterimage_prerequisites::require;
 
 use crate::support::{Node, compiled, machines, setup, shell};

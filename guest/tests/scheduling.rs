@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use afterimage_guest::__private::GuestError;
+use afterimage_guest::GuestError;
 use afterimage_prerequisites::require;
 
 use crate::support::{Node, compiled, program, shell};

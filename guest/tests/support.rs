@@ -7,9 +7,7 @@ use std::process::{Command, ExitStatus};
 use std::sync::Mutex;
 
 use afterimage_disk::disk::SimFs;
-use afterimage_guest::__private::{
-    Conditions, Event, GuestError, Machine, Packet, Program, Setup, Stream,
-};
+use afterimage_guest::{Conditions, Event, GuestError, Machine, Packet, Program, Setup, Stream};
 
 /// Fails where machines can't run.
 pub fn machines() -> Result<(), String> {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use afterimage_disk::rng::SimRng;
-use afterimage_guest::__private::{Packet, PacketKind};
+use afterimage_guest::{Packet, PacketKind};
 use afterimage_prerequisites::require;
 
 use crate::support::{Node, compiled, program};

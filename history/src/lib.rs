@@ -33,23 +33,25 @@ mod transactions;
 mod trie;
 mod unwritten;
 
-/// What the other crates of this workspace need. It is outside of the promise of compatibility.
-#[doc(hidden)]
-pub mod __private {
-    pub use crate::collection::{Collection, CollectionHistory, CollectionVerdict};
-    pub use crate::live::{
-        DataModel, LiveEntry, LiveHistory, ModelName, Operations, is_invocation,
-    };
-    pub use crate::log::{LogFinding, LogFlaw, LogHistory, LogVerdict};
-    pub use crate::transactions::{
-        Anomaly, AnomalyKind, Isolation, IsolationVerdict, ReadBack, TransactionHistory,
-    };
-}
-
+pub use collection::{Collection, CollectionHistory, CollectionVerdict};
 pub use explain::{CONFIGURATIONS_MAX, Explanation};
 pub use history::{Call, Done, History, Model, Operation};
 pub use linearizable::{Judgement, check, check_with};
+pub use live::{DataModel, LiveEntry, LiveHistory, ModelName, Operations, is_invocation};
+pub use log::{LogFinding, LogFlaw, LogHistory, LogVerdict};
 pub use parse::{InputError, Wrong};
 pub use read::{HistoryFile, ReadError};
 pub use semantics::Semantics;
 pub use syntax::Unit;
+pub use transactions::{
+    Anomaly, AnomalyKind, Isolation, IsolationVerdict, ReadBack, TransactionHistory,
+};
+
+#[doc(hidden)]
+pub mod __private {
+    pub use crate::{
+        Anomaly, AnomalyKind, Collection, CollectionHistory, CollectionVerdict, DataModel,
+        Isolation, IsolationVerdict, LiveEntry, LiveHistory, LogFinding, LogFlaw, LogHistory,
+        LogVerdict, ModelName, Operations, ReadBack, TransactionHistory, is_invocation,
+    };
+}

@@ -1,10 +1,9 @@
 //! Checks the clients' history against its model, at the end of a run and during it.
 
-use afterimage_history::__private::{
-    AnomalyKind, CollectionHistory, CollectionVerdict, Isolation, LogFlaw, LogHistory, Operations,
-    TransactionHistory,
+use afterimage_history::{
+    AnomalyKind, CollectionHistory, CollectionVerdict, History, Isolation, Judgement, LogFlaw,
+    LogHistory, Operations, Semantics, TransactionHistory, check_with,
 };
-use afterimage_history::{History, Judgement, Semantics, check_with};
 use afterimage_sim::__private::{Finding, RuleId};
 use afterimage_sim::verdict::Invariant;
 

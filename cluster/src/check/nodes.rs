@@ -6,8 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_history::__private::LiveEntry;
-use afterimage_history::Done;
+use afterimage_history::{Done, LiveEntry};
 use afterimage_host::NodeId;
 
 use super::contacts::Involved;

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_history::__private::LiveEntry;
+use afterimage_history::LiveEntry;
 
 use crate::model::{GapKind, RunGaps};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use afterimage_history::__private::DataModel;
+use afterimage_history::DataModel;
 use afterimage_host::NodeId;
 
 use super::{VariableSources, VariableValues};

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 
-use afterimage_history::__private::{Collection, DataModel, ModelName};
+use afterimage_history::{Collection, DataModel, ModelName};
 use afterimage_sim::__private::line_of;
 use serde::Deserialize;
 use toml::Spanned;

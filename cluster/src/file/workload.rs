@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use afterimage_history::__private::DataModel;
+use afterimage_history::DataModel;
 use afterimage_sim::__private::external::FLOOD_MAX;
 use serde::Deserialize;
 use toml::Spanned;

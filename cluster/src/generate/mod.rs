@@ -23,7 +23,7 @@ use std::sync::Arc;
 use afterimage_disk::__private::AgeLimits;
 use afterimage_disk::disk::Profile;
 use afterimage_disk::rng::{Ratio, SimRng};
-use afterimage_history::__private::{Collection, DataModel};
+use afterimage_history::{Collection, DataModel};
 use afterimage_sim::__private::Plan;
 use afterimage_sim::__private::external::{ExternalSetup, ratio};
 use afterimage_sim::__private::script::{OUTAGE_MS_MAX, Slowdown};

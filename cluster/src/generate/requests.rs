@@ -13,8 +13,7 @@ mod unanswered;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use afterimage_disk::rng::{Ratio, SimRng};
-use afterimage_history::__private::DataModel;
-use afterimage_history::Done;
+use afterimage_history::{DataModel, Done};
 use afterimage_sim::__private::Plan;
 use serde_json::{Value, json};
 

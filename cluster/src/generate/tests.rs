@@ -1,7 +1,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
-use afterimage_history::__private::DataModel;
-use afterimage_history::Model;
+use afterimage_history::{DataModel, Model};
 use afterimage_sim::__private::script::IDS_PER_EPISODE;
 use afterimage_sim::__private::{Action, Step};
 

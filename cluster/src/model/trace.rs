@@ -6,8 +6,7 @@ use std::fmt;
 
 use afterimage_disk::disk::{OpRecord, VERB};
 use afterimage_disk::recording::Frame;
-use afterimage_history::__private::{Anomaly, Isolation};
-use afterimage_history::Done;
+use afterimage_history::{Anomaly, Done, Isolation};
 use afterimage_host::NodeId;
 
 use super::{Actors, GuestRole};

@@ -1,7 +1,6 @@
 //! The lines between the simulator and an adapter, and the entries of the history that they become.
 
-use afterimage_history::__private::DataModel;
-use afterimage_history::{Done, Model};
+use afterimage_history::{DataModel, Done, Model};
 use serde_json::{Map, Value, json};
 
 use super::padding::Padding;

@@ -9,8 +9,7 @@ use std::mem;
 use std::sync::Arc;
 
 use afterimage_disk::rng::SimRng;
-use afterimage_history::__private::DataModel;
-use afterimage_history::Done;
+use afterimage_history::{DataModel, Done};
 use afterimage_host::NodeId;
 use afterimage_sim::__private::Plan;
 use afterimage_sim::__private::external::StepNote;

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::mem;
 
-use afterimage_history::__private::LiveEntry;
-use afterimage_history::Done;
+use afterimage_history::{Done, LiveEntry};
 
 use super::quotes::LastSuccess;
 use crate::check::contacts::Contacts;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use afterimage_guest::__private::{ASSERTIONS_PATH, Container, Layer, LayerEntry, Program};
+use afterimage_guest::{ASSERTIONS_PATH, Container, Layer, LayerEntry, Program};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::image_files::{CopyBudget, ImageFiles, SYSTEM_DIRS, subtree};

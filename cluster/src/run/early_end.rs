@@ -1,6 +1,6 @@
 //! Ends the faults of a run early: when its history is certain to fail, or when the cluster seems stuck.
 
-use afterimage_history::__private::LiveHistory;
+use afterimage_history::LiveHistory;
 
 use super::stage::Stage;
 use super::surroundings::ProgramWorld;

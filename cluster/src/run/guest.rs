@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use afterimage_disk::disk::{OpKind, OpRecord, SimFs};
 use afterimage_disk::rng::hash;
-use afterimage_guest::__private::{
+use afterimage_guest::{
     Conditions, Event, GuestError, Layer, Machine, Packet, PacketKind, Program,
 };
 use afterimage_host::NodeId;

@@ -8,7 +8,7 @@ use std::ops::Bound;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use afterimage_guest::__private::{Layer, LayerEntry};
+use afterimage_guest::{Layer, LayerEntry};
 
 use crate::image;
 

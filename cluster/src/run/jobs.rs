@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use afterimage_guest::__private::GuestError;
+use afterimage_guest::GuestError;
 use afterimage_host::NodeId;
 
 use super::guest::GuestState;

@@ -4,7 +4,7 @@
 use afterimage_disk::__private::{allocated_bytes, unsynced_bytes};
 use afterimage_disk::disk::OpRecord;
 use afterimage_disk::numbers::grouped;
-use afterimage_history::__private::LiveHistory;
+use afterimage_history::LiveHistory;
 
 use super::guest::GuestState;
 use super::guests::Guests;

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 
 use afterimage_disk::rng::hash;
-use afterimage_guest::__private::{ASSERTIONS_PATH, Machine, Program, Setup};
+use afterimage_guest::{ASSERTIONS_PATH, Machine, Program, Setup};
 use afterimage_sim::__private::Plan;
 use afterimage_sim::run::{Detail, RunOptions};
 

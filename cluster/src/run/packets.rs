@@ -5,7 +5,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use afterimage_disk::rng::hash;
-use afterimage_guest::__private::{Packet, PacketKind};
+use afterimage_guest::{Packet, PacketKind};
 use afterimage_host::NodeId;
 use afterimage_sim::__private::external::world::Link;
 use afterimage_sim::member::Wire;

@@ -4,7 +4,7 @@
 //! other letters is not restored to its number, so the checker sees a value that nobody wrote.
 
 use afterimage_disk::rng::{SimRng, hash};
-use afterimage_history::__private::DataModel;
+use afterimage_history::DataModel;
 use serde_json::Value;
 
 use crate::generate::requests::Request;

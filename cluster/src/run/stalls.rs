@@ -1,7 +1,7 @@
 //! Carries out the steps `stall` and `preempt`, which make one thread of a node late.
 
 use afterimage_disk::disk::OpRecord;
-use afterimage_guest::__private::{Event, PacketKind};
+use afterimage_guest::{Event, PacketKind};
 use afterimage_sim::__private::Action;
 use afterimage_sim::__private::external::StepNote::{self, Described, Done, Skipped};
 use afterimage_sim::__private::external::covers_packet;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
 
-use afterimage_guest::__private::Program;
+use afterimage_guest::Program;
 use afterimage_host::NodeId;
 
 use super::image_files::ImageFiles;

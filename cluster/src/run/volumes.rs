@@ -4,7 +4,7 @@ use std::io;
 
 use afterimage_disk::disk::SimFs;
 use afterimage_disk::fs::{FileExt, Fs};
-use afterimage_guest::__private::{Layer, LayerEntry};
+use afterimage_guest::{Layer, LayerEntry};
 
 pub(super) fn fill(disk: &SimFs, files: &Layer) -> io::Result<()> {
     if files.is_empty() {

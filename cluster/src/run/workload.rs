@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use afterimage_history::__private::{
-    DataModel, Isolation, LiveEntry, LiveHistory, Operations, is_invocation,
+use afterimage_history::{
+    DataModel, Done, Isolation, LiveEntry, LiveHistory, Model, Operations, is_invocation,
 };
-use afterimage_history::{Done, Model};
 use afterimage_host::NodeId;
 use serde_json::Value;
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use afterimage_disk::rng::SimRng;
-use afterimage_history::__private::{LogFlaw, LogHistory, LogVerdict};
+use afterimage_history::{LogFlaw, LogHistory, LogVerdict};
 use serde_json::{Value, json};
 
 const ENTRIES: usize = 3;

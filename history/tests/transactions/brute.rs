@@ -3,8 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_history::__private::Isolation;
-use afterimage_history::Done;
+use afterimage_history::{Done, Isolation};
 
 use super::{Step, Transaction};
 

@@ -1,10 +1,9 @@
 //! Each anomaly in a history that is written by hand, and the nearest history without it.
 
-use afterimage_history::__private::Isolation::{
+use afterimage_history::Isolation::{
     self, ReadCommitted, Serializable, SnapshotIsolation, StrictSerializable,
 };
-use afterimage_history::__private::{IsolationVerdict, TransactionHistory};
-use afterimage_history::Done;
+use afterimage_history::{Done, IsolationVerdict, TransactionHistory};
 
 use super::properties::assert_agreement;
 use super::{Step, Transaction, anomalies, history, json_lines, one_by_one};

@@ -7,8 +7,7 @@ mod known;
 mod properties;
 mod scale;
 
-use afterimage_history::__private::{Anomaly, Isolation, IsolationVerdict, TransactionHistory};
-use afterimage_history::Done;
+use afterimage_history::{Anomaly, Done, Isolation, IsolationVerdict, TransactionHistory};
 
 #[derive(Debug, Clone)]
 pub enum Step {

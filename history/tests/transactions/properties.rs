@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use afterimage_disk::rng::SimRng;
-use afterimage_history::__private::{Anomaly, Isolation};
-use afterimage_history::Done;
+use afterimage_history::{Anomaly, Done, Isolation};
 
 use super::generate::{Shape, damage, of_database, of_random_graph, of_unread_pairs};
 use super::{Transaction, anomalies, brute, history, json_lines};

@@ -1,7 +1,7 @@
 //! Long histories. There is no time assertion: a quadratic or recursive search would not finish.
 
 use afterimage_disk::rng::SimRng;
-use afterimage_history::__private::{Isolation, IsolationVerdict};
+use afterimage_history::{Isolation, IsolationVerdict};
 
 use super::generate::{JEPSEN, Shape, of_database, ring};
 use super::{Step, anomalies, history, one_by_one};

@@ -1,7 +1,6 @@
 use std::collections::BTreeMap;
 
-use afterimage_history::__private::Isolation;
-use afterimage_history::Model;
+use afterimage_history::{Isolation, Model};
 
 use super::*;
 

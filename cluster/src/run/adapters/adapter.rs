@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use afterimage_disk::rng::{SimRng, hash};
-use afterimage_history::__private::DataModel;
+use afterimage_history::DataModel;
 use afterimage_host::NodeId;
 use serde_json::Value;
 

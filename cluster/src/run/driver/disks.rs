@@ -3,7 +3,7 @@
 
 use afterimage_disk::__private::{FLUSH_EVERY_US, FateRow, date_operations, expire_changes};
 use afterimage_disk::disk::{Fates, Keep, OpRecord};
-use afterimage_guest::__private::LayerLosses;
+use afterimage_guest::LayerLosses;
 use afterimage_host::NodeId;
 use afterimage_sim::__private::external::world::Members;
 use afterimage_sim::trace::TraceEvent;

@@ -1,7 +1,7 @@
 //! Ends a run before its time: with a violation, or without a verdict.
 
 use afterimage_disk::disk::OpRecord;
-use afterimage_guest::__private::GuestError;
+use afterimage_guest::GuestError;
 use afterimage_host::NodeId;
 use afterimage_sim::__private::external::report_progress;
 use afterimage_sim::__private::external::world::Members;

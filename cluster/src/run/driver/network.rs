@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use afterimage_disk::disk::{OpKind, OpRecord};
-use afterimage_guest::__private::{Packet, PacketKind};
+use afterimage_guest::{Packet, PacketKind};
 use afterimage_host::NodeId;
 use afterimage_sim::__private::external::covers_packet;
 use afterimage_sim::__private::external::world::{self, Members};

@@ -2,7 +2,7 @@
 
 use std::os::unix::process::ExitStatusExt;
 
-use afterimage_guest::__private::{Event, Stream};
+use afterimage_guest::{Event, Stream};
 use afterimage_host::NodeId;
 use afterimage_sim::plan::Milestone;
 

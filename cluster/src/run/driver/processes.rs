@@ -3,7 +3,7 @@
 use std::mem;
 
 use afterimage_disk::disk::SimFs;
-use afterimage_guest::__private::{Event, GuestError};
+use afterimage_guest::{Event, GuestError};
 use afterimage_host::NodeId;
 use afterimage_sim::__private::external::StepNote::Described;
 use afterimage_sim::__private::external::world::{self, Members, ProcessState};
