@@ -1,9 +1,12 @@
 //! Keeps the findings that have not ended a run, and knows whether any finding can be trusted.
 
+use afterimage_sim::__private::external::interned;
 use afterimage_sim::__private::{Finding, RuleId};
 
 use super::guests::Guests;
+use super::jobs::RunningJob;
 use super::log::LogTail;
+use super::test_commands::TestCommand;
 use crate::check::majority::MajorityWrites;
 use crate::model::{Exemption, GuestRole, ProgramFinding};
 
@@ -79,6 +82,22 @@ pub(super) fn with_log(
         finding.quoted = log.last_lines();
         finding.node_logs = log.texts().collect();
     }
+    finding
+}
+
+/// The command has just failed, as a `job` on the machine with this `role`.
+pub(super) fn of_test_command(
+    command: &TestCommand,
+    detail: String,
+    job: RunningJob,
+    role: GuestRole,
+    now_us: u64,
+) -> ProgramFinding {
+    let rule = RuleId::Own(interned(&command.rule_name()));
+    let mut finding = ProgramFinding::new(Finding::new(rule, detail), None);
+    finding.last_words.extend(job.last_lines.back().cloned());
+    finding.quoted = job.last_lines.into();
+    finding.crash = Some((role, now_us));
     finding
 }
 

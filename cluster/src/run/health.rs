@@ -1,19 +1,35 @@
-//! Tells the check of `available_within` which nodes the faults have spared.
+//! Finds the nodes that the faults have spared, for the check of `available_within`.
 
 use afterimage_host::NodeId;
 
 use super::guest::GuestState;
 use super::guests::Guests;
+use super::operator::Operator;
 use super::roster::Roster;
 use super::surroundings::{ProgramWorld, REVIEW_EVERY_US, hardware};
-use crate::check::majority::Majority;
+use crate::check::majority::{Majority, MajorityWrites};
 
-/// Each smallest majority of healthy nodes that all reach each other.
-pub(super) fn healthy_majorities(
+/// Tells the `check` which faults are in force. Returns the healthy majorities.
+pub(super) fn note_faults(
+    check: &mut MajorityWrites,
     world: &ProgramWorld,
     guests: &Guests,
     roster: &Roster,
+    operator: &Operator,
 ) -> Vec<Majority> {
+    // While the operator is at work, the members are not known.
+    let healthy = if operator.is_busy() {
+        Vec::new()
+    } else {
+        healthy_majorities(world, guests, roster)
+    };
+    let has_fault = is_any_out_of_reach(world, guests, &roster.required(world));
+    check.note_faults(world.now_us, &healthy, has_fault);
+    healthy
+}
+
+/// Each smallest majority of healthy nodes that all reach each other.
+fn healthy_majorities(world: &ProgramWorld, guests: &Guests, roster: &Roster) -> Vec<Majority> {
     let net = &world.plan.net;
     if !net.loss.is_never() || !net.corrupt.is_never() {
         return Vec::new();
@@ -31,7 +47,7 @@ pub(super) fn healthy_majorities(
 }
 
 /// Other faults make a node unhealthy too, but it may still do its part of each write.
-pub(super) fn is_any_out_of_reach(world: &ProgramWorld, guests: &Guests, nodes: &[NodeId]) -> bool {
+fn is_any_out_of_reach(world: &ProgramWorld, guests: &Guests, nodes: &[NodeId]) -> bool {
     nodes.iter().any(|&node| {
         !guests[node].is_running()
             || hardware(world, node).paused_until_us > world.now_us

@@ -6,6 +6,7 @@ use afterimage_host::NodeId;
 use afterimage_sim::__private::external::world::Duty;
 
 use super::guest::GuestState;
+use super::guests::Guests;
 use super::surroundings::{ProgramWorld, hardware};
 use crate::check::nodes::NodeService;
 use crate::file::ClusterFile;
@@ -133,9 +134,11 @@ impl Roster {
         world.active().filter(|id| !self.may_refuse(*id)).collect()
     }
 
-    /// The nodes whose start the run waits for. A damaged node gets its chance to serve wrong data.
-    pub fn starting(&self, world: &ProgramWorld) -> Vec<NodeId> {
-        world.active().filter(|id| !self.has_refused(*id)).collect()
+    /// Whether each node has survived its start, or has refused it. A damaged node gets its chance to serve
+    /// wrong data.
+    pub fn have_started(&self, world: &ProgramWorld, guests: &Guests) -> bool {
+        let mut starting = world.active().filter(|id| !self.has_refused(*id));
+        starting.all(|id| guests[id].has_survived_start(hardware(world, id), world.now_us))
     }
 
     /// The numbers of the nodes whose disks the plan has damaged.

@@ -7,6 +7,8 @@ use afterimage_sim::plan::Milestone;
 use super::ProgramRun;
 use crate::model::{GuestRole, excerpt};
 use crate::run::adapters::{AdapterTask, Adapters, Completed, Outgoing};
+use crate::run::health::note_faults;
+use crate::run::stage::Stage;
 use crate::run::surroundings::ProgramEvent;
 use crate::run::workload::{AddedEntry, Origin};
 
@@ -173,7 +175,17 @@ impl ProgramRun {
             return;
         };
         match entry.done {
-            Some(Done::Ok) if entry.is_write => self.note_successful_write(),
+            Some(Done::Ok) if entry.is_write && self.stage == Stage::Faults => {
+                // The fault may have ended since the last review.
+                note_faults(
+                    majority,
+                    &self.world,
+                    &self.guests,
+                    &self.roster,
+                    &self.operator,
+                );
+                majority.note_write(self.world.now_us);
+            }
             // A healthy cluster may fail a conditional operation.
             Some(Done::Fail) if entry.is_conditional => {}
             Some(Done::Fail | Done::Info) => majority.note_failure(entry.invoked, &involved.asked),

@@ -1,7 +1,7 @@
 //! Follows the nodes' disks: records their operations, makes unsynced changes durable as they age if the
 //! plan asks for that, and notes what a power cut loses.
 
-use afterimage_disk::__private::{FLUSH_EVERY_US, FateRow, date_operations, expire_changes};
+use afterimage_disk::__private::{FLUSH_EVERY_US, date_operations, expire_changes};
 use afterimage_disk::disk::{Fates, Keep, OpRecord};
 use afterimage_guest::LayerLosses;
 use afterimage_host::NodeId;
@@ -9,15 +9,14 @@ use afterimage_sim::__private::external::world::Members;
 use afterimage_sim::trace::TraceEvent;
 
 use super::ProgramRun;
-use crate::model::{OldestLoss, excerpt};
 use crate::run::guest::Turn;
+use crate::run::losses::list_paths;
 use crate::run::stage::Stage;
 use crate::run::surroundings::find_hardware;
 use crate::run::volumes;
 
 /// A change may outlast its limit by this time.
 const EXPIRE_EVERY_US: u64 = 200_000;
-const PATHS_CHARS_MAX: usize = 200;
 
 impl ProgramRun {
     pub(super) fn fill_new_disk(&mut self, node: NodeId) {
@@ -94,38 +93,16 @@ impl ProgramRun {
 
     /// The files outside a container's volumes have a disk of their own, so the trace gets their losses here.
     pub(super) fn cut_power_of_containers(&mut self, node: NodeId, fates: &Fates) -> Keep {
-        let now_us = self.world.now_us;
-        let LayerLosses { kept, paths: lost } =
-            self.guests[node].machine.cut_power_of_containers(fates);
-        if !lost.is_empty() && self.world.recorder.has_walkthrough() {
-            let paths = Vec::from_iter(lost.iter().map(|path| format!("`{}`", path.display())));
-            let paths = excerpt(
-                &self.cluster.variables.mask(&paths.join(", ")),
-                PATHS_CHARS_MAX,
-            );
-            let text = || {
-                format!("(the power cut has lost unsynced changes outside its volumes: {paths})")
-            };
-            self.trace_log(node, "log", text);
-            self.trace.lost_outside.insert((node, now_us), paths);
+        let LayerLosses { kept, paths } = self.guests[node].machine.cut_power_of_containers(fates);
+        if !paths.is_empty() && self.world.recorder.has_walkthrough() {
+            let listed = list_paths(&self.cluster, paths);
+            self.trace_log(node, "log", || {
+                format!("(the power cut has lost unsynced changes outside its volumes: {listed})")
+            });
+            self.trace
+                .lost_outside
+                .insert((node, self.world.now_us), listed);
         }
         kept
-    }
-
-    pub(super) fn note_oldest_loss(&mut self, node: NodeId, fates: &[FateRow]) {
-        let lost = fates.iter().filter(|fate| !fate.kept);
-        let dated = lost.filter_map(|fate| Some((fate.made_us?, &fate.path)));
-        let Some((made_us, path)) = dated.min() else {
-            return;
-        };
-        let is_of_first_start =
-            !self.world.plan.external.synced_start && made_us <= self.readiness.ready_us;
-        self.oldest_losses.push(OldestLoss {
-            node,
-            cut_us: self.world.now_us,
-            made_us,
-            path: path.clone(),
-            is_of_first_start,
-        });
     }
 }

@@ -3,13 +3,11 @@
 use std::process::ExitStatus;
 
 use afterimage_host::NodeId;
-use afterimage_sim::__private::external::interned;
-use afterimage_sim::__private::{Finding, RuleId};
 
 use super::ProgramRun;
 use crate::check::service::Unserved;
-use crate::model::ProgramFinding;
 use crate::run::composer::Order;
+use crate::run::findings::of_test_command;
 use crate::run::jobs::RunningJob;
 use crate::run::machines::HEALTH_JOB;
 use crate::run::recovery::Suspect;
@@ -133,11 +131,7 @@ impl ProgramRun {
             return self.refuse_setup(&format!("before any fault, {detail}"), &[machine]);
         }
         self.trace_log(machine, "failed", || format!("{command} ({status})"));
-        let rule = RuleId::Own(interned(&command.rule_name()));
-        let mut finding = ProgramFinding::new(Finding::new(rule, detail), None);
-        finding.last_words.extend(job.last_lines.back().cloned());
-        finding.quoted = job.last_lines.into();
-        finding.crash = Some((role, now_us));
+        let finding = of_test_command(&command, detail, job, role, now_us);
         self.findings.add(finding);
     }
 }

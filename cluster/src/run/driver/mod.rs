@@ -40,6 +40,7 @@ use super::halt::Halter;
 use super::jobs::Jobs;
 use super::leader::LeaderSigns;
 use super::limits::Limits;
+use super::losses::oldest_loss;
 use super::operator::Operator;
 use super::readiness::{Readiness, SetupEvent};
 use super::recovery::{Recovery, Suspect};
@@ -353,7 +354,8 @@ impl Members for ProgramRun {
     }
 
     fn note_fates(&mut self, node: NodeId, fates: &[FateRow]) {
-        self.note_oldest_loss(node, fates);
+        let loss = oldest_loss(&self.world, node, fates, self.readiness.ready_us);
+        self.oldest_losses.extend(loss);
     }
 
     fn end_faults(&mut self) {

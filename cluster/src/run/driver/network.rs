@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use afterimage_disk::disk::{OpKind, OpRecord};
 use afterimage_guest::{Packet, PacketKind};
 use afterimage_host::NodeId;
 use afterimage_sim::__private::external::covers_packet;
@@ -14,6 +13,7 @@ use afterimage_sim::walkthrough::About;
 
 use super::ProgramRun;
 use crate::model::{GuestRole, LineKind};
+use crate::run::commits;
 use crate::run::packets::{Delivery, Segment, side_of};
 use crate::run::surroundings::ProgramEvent;
 
@@ -81,7 +81,7 @@ impl ProgramRun {
                     |it| matches!(it, Milestone::Sends(it) if covers_packet(it, kind)),
                 );
                 if kind.starts_with("reply") {
-                    self.guess_commit(from);
+                    commits::follow_reply(&mut self.world, &self.cluster, from);
                 }
             }
             self.client_net.send(now_us, link, segment.bytes())
@@ -161,23 +161,6 @@ impl ProgramRun {
             self.guests[from].has_reached_another |= segment.packet.kind() == PacketKind::Data;
             self.guests[to].receive(now_us, &segment.packet, kind);
             self.schedule_guest(to);
-        }
-    }
-
-    /// Without a history, any reply may be an acknowledgement.
-    fn guess_commit(&mut self, node: NodeId) {
-        if self.cluster.model.is_none() {
-            self.world
-                .reach_milestone(Some(node), |awaited| awaited == Milestone::Commits);
-        }
-    }
-
-    /// Without clients, a sync takes the place of a reply.
-    pub(super) fn note_syncs(&mut self, node: NodeId, ops: &[OpRecord]) {
-        let machines = &self.cluster.machines;
-        let is_sync = |op: &OpRecord| op.kind == OpKind::Sync;
-        if !machines.iter().any(|role| role.is_client()) && ops.iter().any(is_sync) {
-            self.guess_commit(node);
         }
     }
 }

@@ -14,7 +14,7 @@ use super::ProgramRun;
 use crate::run::adapters::Adapters;
 use crate::run::guest::Turn;
 use crate::run::stage::Stage;
-use crate::run::stalls;
+use crate::run::{commits, stalls};
 
 impl ProgramRun {
     /// Does nothing if the machine runs already, or must stay off.
@@ -141,7 +141,7 @@ impl ProgramRun {
             world::cut_power(self, id, step_index);
         } else if !ops.is_empty() {
             self.kill_if_armed(id, &ops);
-            self.note_syncs(id, &ops);
+            commits::follow_syncs(&mut self.world, &self.cluster, id, &ops);
         }
         self.review_limits(id, lines, &ops);
         self.schedule_guest(id);

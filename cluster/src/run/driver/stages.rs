@@ -6,12 +6,11 @@ use afterimage_sim::trace::TraceEvent;
 
 use super::ProgramRun;
 use crate::check::exits::stays_silent;
-use crate::check::majority::Majority;
 use crate::model::GuestRole;
 use crate::run::adapters::Adapters;
 use crate::run::composer::Composer;
 use crate::run::early_end::HistoryAlarm;
-use crate::run::health::{healthy_majorities, is_any_out_of_reach};
+use crate::run::health::note_faults;
 use crate::run::recovery::{ReadsEnd, RecoveryEnd, RecoverySigns, Suspect};
 use crate::run::stage::{SETTLE_US, Stage};
 use crate::run::surroundings::hardware;
@@ -63,43 +62,26 @@ impl ProgramRun {
     }
 
     pub(super) fn review_majority(&mut self) {
-        let Some(healthy) = self.note_faults() else {
+        let Some(check) = self
+            .majority
+            .as_mut()
+            .filter(|_| self.stage == Stage::Faults)
+        else {
             return;
         };
-        let check = self.majority.as_mut().expect("it has noted the faults");
+        let healthy = note_faults(
+            check,
+            &self.world,
+            &self.guests,
+            &self.roster,
+            &self.operator,
+        );
         let history_lines = self.workload.history.lines;
         if let Some((violation, nodes)) = check.review(self.world.now_us, history_lines, healthy) {
             let nodes = Vec::from_iter(nodes.iter().copied());
             self.record(None, TraceEvent::Converged { within_us: None });
             self.violate_quoting(violation, &nodes);
         }
-    }
-
-    pub(super) fn note_successful_write(&mut self) {
-        // The fault may have ended since the last review.
-        if self.note_faults().is_some()
-            && let Some(check) = &mut self.majority
-        {
-            check.note_write(self.world.now_us);
-        }
-    }
-
-    /// Returns the healthy majorities, or `None` if `available_within` is not to be checked.
-    fn note_faults(&mut self) -> Option<Vec<Majority>> {
-        let check = self
-            .majority
-            .as_mut()
-            .filter(|_| self.stage == Stage::Faults)?;
-        // While the operator is at work, the members are not known.
-        let healthy = if self.operator.is_busy() {
-            Vec::new()
-        } else {
-            healthy_majorities(&self.world, &self.guests, &self.roster)
-        };
-        let required = self.roster.required(&self.world);
-        let has_fault = is_any_out_of_reach(&self.world, &self.guests, &required);
-        check.note_faults(self.world.now_us, &healthy, has_fault);
-        Some(healthy)
     }
 
     pub(super) fn review_early_end(&mut self) {
@@ -150,19 +132,13 @@ impl ProgramRun {
             Stage::Ending if let Some(blocked) = self.operator.take_blocked() => {
                 self.report_lack(blocked, Some(Suspect::Action));
             }
-            Stage::Ending if self.have_nodes_started() => {
+            Stage::Ending if self.roster.have_started(&self.world, &self.guests) => {
                 let within_us = self.world.healed_us.map(|us| now_us - us);
                 self.record(None, TraceEvent::Converged { within_us });
                 self.world.is_finished = true;
             }
             Stage::Starting | Stage::Faults | Stage::Ending => {}
         }
-    }
-
-    fn have_nodes_started(&self) -> bool {
-        let world = &self.world;
-        let mut nodes = self.roster.starting(world).into_iter();
-        nodes.all(|node| self.guests[node].has_survived_start(hardware(world, node), world.now_us))
     }
 
     /// The machine that makes the final reads.
@@ -186,7 +162,7 @@ impl ProgramRun {
             silent: nodes().find(|node| !node.has_sent_data).map(|node| node.id),
             hanging: hanging.and_then(|node| Some((node.id, node.started_us?))),
             lacks_reads: self.workload.has_unread_keys() && last_reader.is_none(),
-            is_settled: self.have_nodes_started()
+            is_settled: self.roster.have_started(&self.world, &self.guests)
                 && self.composer.as_ref().is_none_or(Composer::is_done),
         };
         match (self.recovery.review(signs, since_us, now_us), last_reader) {
