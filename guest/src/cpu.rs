@@ -53,8 +53,8 @@ pub fn restore_action(tracee: Tracee, action: [u64; 4]) -> io::Result<()> {
     if action[0] == libc::SIG_DFL as u64 {
         return Ok(());
     }
-    let [caught, blocked] = tracee.status(["SigCgt", "SigBlk"], 16)?;
-    if caught & BIT == 0 {
+    let status = tracee.status()?;
+    if status.sigcgt & BIT == 0 {
         let (memory, at) = (tracee.memory(), tracee.registers()?.rsp & !31);
         let saved: [u64; 4] = memory.get(at)?;
         memory.put(at, action)?;
@@ -64,7 +64,7 @@ pub fn restore_action(tracee: Tracee, action: [u64; 4]) -> io::Result<()> {
         )?;
         memory.put(at, saved)?;
         if action[0] != libc::SIG_IGN as u64 {
-            tracee.replace_signal_mask(blocked | BIT)?;
+            tracee.replace_signal_mask(status.sigblk | BIT)?;
         }
     }
     Ok(())

@@ -6,12 +6,22 @@ use std::{fs, io, mem};
 
 use afterimage_recorder::__private::{Call, Caller, checked};
 use libc::c_int;
+use procfs_core::process::{Stat, Status};
+use procfs_core::{FromBufRead, FromRead};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
 
 use crate::memory::Memory;
 
 pub type Registers = libc::user_regs_struct;
+
+/// The IDs that a thread has in its own namespace.
+pub struct InnerIds {
+    pub thread: u64,
+    pub process: u64,
+    pub group: u64,
+    pub session: u64,
+}
 
 pub const SYSCALL_INSTRUCTION: [u8; 2] = [0x0f, 0x05];
 const EVENT_STOP: c_int = 128;
@@ -216,17 +226,26 @@ impl Tracee {
         }
     }
 
-    /// Numbers of `/proc/ID/status`. Of a line with several, this is that of the innermost namespace.
-    pub fn status<const N: usize>(self, names: [&str; N], radix: u32) -> io::Result<[u64; N]> {
-        let text = fs::read(format!("/proc/{}/status", self.0))?;
-        let text = String::from_utf8_lossy(&text);
-        let mut numbers = [0; N];
-        for (number, name) in numbers.iter_mut().zip(names) {
-            let line = text.lines().find(|line| line.starts_with(name));
-            let word = line.and_then(|line| line.rsplit('\t').next());
-            *number = u64::from_str_radix(word.unwrap_or(""), radix).map_err(io::Error::other)?;
-        }
-        Ok(numbers)
+    pub fn status(self) -> io::Result<Status> {
+        let bytes = fs::read(format!("/proc/{}/status", self.0))?;
+        // A thread's name need not be UTF-8.
+        let text = String::from_utf8_lossy(&bytes);
+        Status::from_buf_read(text.as_bytes()).map_err(io::Error::other)
+    }
+
+    pub fn inner_ids(self) -> io::Result<InnerIds> {
+        let status = self.status()?;
+        let innermost = |ids: Option<Vec<i32>>| {
+            let id = ids.and_then(|ids| ids.last().copied());
+            let id = id.ok_or_else(|| io::Error::other("/proc has no IDs of namespaces"))?;
+            u64::try_from(id).map_err(io::Error::other)
+        };
+        Ok(InnerIds {
+            thread: innermost(status.nspid)?,
+            process: innermost(status.nstgid)?,
+            group: innermost(status.nspgid)?,
+            session: innermost(status.nssid)?,
+        })
     }
 
     /// A descriptor of the tracer for what the process has open. This must be its first thread.
@@ -246,18 +265,9 @@ impl Tracee {
 
     /// The time that the thread has spent outside the kernel and inside, in hundredths of a second.
     pub fn ticks(self) -> io::Result<[u64; 2]> {
-        let text = fs::read(format!("/proc/{0}/task/{0}/stat", self.0))?;
-        let text = String::from_utf8_lossy(&text);
-        let after_name = text.rsplit(") ").next().unwrap_or("");
-        let mut fields = after_name.split(' ').skip(11);
-        let mut next = || {
-            fields
-                .next()
-                .unwrap_or("")
-                .parse()
-                .map_err(io::Error::other)
-        };
-        Ok([next()?, next()?])
+        let bytes = fs::read(format!("/proc/{0}/task/{0}/stat", self.0))?;
+        let stat = Stat::from_read(&bytes[..]).map_err(io::Error::other)?;
+        Ok([stat.utime, stat.stime])
     }
 }
 

@@ -1,16 +1,11 @@
 //! Writes a count for people.
 
+use thousands::Separable;
+
 /// `1 element`, `2,000 elements`.
 pub(crate) fn counted(count: usize, noun: &str) -> String {
     let ending = if count == 1 { "" } else { "s" };
-    format!("{} {noun}{ending}", with_commas(count))
-}
-
-fn with_commas(number: usize) -> String {
-    match number / 1000 {
-        0 => number.to_string(),
-        thousands => format!("{},{:03}", with_commas(thousands), number % 1000),
-    }
+    format!("{} {noun}{ending}", count.separate_with_commas())
 }
 
 #[test]

@@ -1,7 +1,9 @@
 //! Decides whether a volume of a service is its disk, a mounted file, or left out.
 
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
+use path_clean::clean;
+use pathdiff::diff_paths;
 use serde_json::{Value, json};
 
 use super::project::{Mapping, entries, text_of};
@@ -65,9 +67,9 @@ pub fn normalize(volume: &Value, dir: &Path) -> Result<(String, Value), String> 
     let source = match (source.strip_prefix("~/"), std::env::home_dir()) {
         _ if kind != "bind" => source.into(),
         (Some(rest), Some(home)) => home.join(rest),
-        _ => without_dots(&dir.join(source)),
+        _ => clean(dir.join(source)),
     };
-    let target = without_dots(&Path::new("/").join(target))
+    let target = clean(Path::new("/").join(target))
         .to_string_lossy()
         .into_owned();
     let mut normal =
@@ -95,29 +97,15 @@ fn looks_like_data(target: &Path) -> bool {
     (is_named || is_below("/var/lib")) && !is_below("/etc") && !is_below("/opt/antithesis")
 }
 
-/// Compose does not follow links for this either.
-pub fn without_dots(path: &Path) -> PathBuf {
-    let mut clean = PathBuf::new();
-    for component in path.components() {
-        match component {
-            Component::ParentDir => _ = clean.pop(),
-            other => clean.push(other),
-        }
-    }
-    clean
-}
-
-/// The path as seen from `dir`, unless they share only the root. Both are absolute.
+/// The path as seen from `dir`, unless they share only the root. Both are absolute. Like Compose, this
+/// follows no links.
 pub fn relative(path: &Path, dir: &Path) -> String {
-    let (path, dir) = (without_dots(path), without_dots(dir));
-    let shared = path.iter().zip(&dir).take_while(|(a, b)| a == b).count();
-    let up = dir.iter().skip(shared).map(|_| Component::ParentDir);
-    let inner = PathBuf::from_iter(up.chain(path.components().skip(shared)));
-    match inner.to_string_lossy() {
-        _ if shared < 2 => path.to_string_lossy().into_owned(),
-        text if text.is_empty() => ".".to_owned(),
-        text => text.into_owned(),
-    }
+    let path = clean(path);
+    let dir = clean(dir);
+    let shares_top_dir = (path.iter().nth(1)).is_some_and(|top| dir.iter().nth(1) == Some(top));
+    let inner = diff_paths(&path, &dir).filter(|_| shares_top_dir);
+    // An empty path becomes `.`.
+    inner.map_or(path, clean).to_string_lossy().into_owned()
 }
 
 /// A bound directory may have configuration, or the data of an earlier run. Only its target tells.

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::path::Path;
 
+use afterimage_sim::__private::encoding::decode;
 use afterimage_sim::__private::line_of;
 
 const NESTING_MAX: usize = 32;
@@ -60,8 +61,9 @@ pub fn read_text(path: &Path) -> Result<String, String> {
             path.display()
         ));
     }
-    let text = std::fs::read_to_string(path).map_err(unreadable)?;
-    Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n"))
+    let bytes = std::fs::read(path).map_err(unreadable)?;
+    let text = decode(bytes).map_err(|why| format!("{}: {why}", path.display()))?;
+    Ok(text.replace("\r\n", "\n"))
 }
 
 fn split_name(text: &str) -> (&str, &str) {

@@ -45,8 +45,7 @@ impl Kernel<'_> {
     /// thread is there already.
     pub(super) fn deliver_signal(&mut self, signal: i32) -> io::Result<Option<Stop>> {
         let tracee = self.tracee();
-        if !FAULTS.contains(&signal) || tracee.status(["SigCgt"], 16)?[0] & (1 << (signal - 1)) == 0
-        {
+        if !FAULTS.contains(&signal) || tracee.status()?.sigcgt & (1 << (signal - 1)) == 0 {
             return tracee.resume(signal).map(|()| None);
         }
         if let Some(fault) = &mut self.thread().fault {

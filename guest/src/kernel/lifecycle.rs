@@ -157,10 +157,9 @@ impl System {
         exit_futex: u64,
         hardware: &mut Hardware,
     ) -> io::Result<()> {
-        let looked =
-            || -> io::Result<_> { Ok((tracee.status(["NSpid"], 10)?, tracee.registers()?)) };
+        let looked = || -> io::Result<_> { Ok((tracee.inner_ids()?.thread, tracee.registers()?)) };
         // A tracee that nobody reaps would keep the namespace from ending.
-        let ([id], registers) = looked().inspect_err(|_| {
+        let (id, registers) = looked().inspect_err(|_| {
             process.signal_process(libc::SIGKILL);
             tracee.reap();
         })?;

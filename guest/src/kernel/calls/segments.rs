@@ -31,7 +31,7 @@ impl Kernel<'_> {
         self.process().has_shared_maps = true;
         self.tracee().run_to_call_boundary()?;
         let segment = self.tracee().registers()?.rax as c_int;
-        let [process] = self.tracee().status(["NStgid"], 10)?;
+        let process = self.tracee().inner_ids()?.process;
         if let Some(segments) = self.kept_segments()?.filter(|_| segment >= 0) {
             segments.creators.entry(segment).or_insert(process as pid_t);
         }

@@ -73,8 +73,8 @@ impl Kernel<'_> {
     }
 
     fn pending(&self) -> io::Result<u64> {
-        let [own, shared] = self.tracee().status(["SigPnd", "ShdPnd"], 16)?;
-        Ok(own | shared)
+        let status = self.tracee().status()?;
+        Ok(status.sigpnd | status.shdpnd)
     }
 
     pub(in crate::kernel) fn note_signal(&mut self, may_get_it: impl Fn(&Thread) -> bool) {
@@ -131,13 +131,13 @@ impl Kernel<'_> {
     /// The processes that the first argument of `kill` stands for.
     fn targets(&mut self, target: c_int) -> Handled<Vec<Tracee>> {
         let (own, mut targets) = (self.thread().process, Vec::new());
-        let group_of = |process: Tracee| process.status(["NSpgid"], 10);
+        let group_of = |process: Tracee| process.inner_ids().map(|ids| ids.group);
         for thread in &self.system.threads {
             let is_target = match target {
                 1.. => thread.id == target as u64,
                 0 => group_of(thread.process)? == group_of(own)?,
                 -1 => thread.process != own,
-                _ => group_of(thread.process)? == [u64::from(target.unsigned_abs())],
+                _ => group_of(thread.process)? == u64::from(target.unsigned_abs()),
             };
             targets.extend(is_target.then_some(thread.process));
         }
@@ -174,20 +174,20 @@ impl Kernel<'_> {
     }
 
     fn result_of_signal(&mut self, wait: Wait) -> Handled {
-        let names = ["SigPnd", "ShdPnd", "SigBlk", "SigIgn", "SigCgt"];
-        let [own, shared, blocked, ignored, caught] = self.tracee().status(names, 16)?;
-        let (pending, due_ns) = (own | shared, self.thread().due_ns);
+        let status = self.tracee().status()?;
+        let pending = status.sigpnd | status.shdpnd;
+        let due_ns = self.thread().due_ns;
         let mask_at = match wait {
             Wait::Signal { wanted, .. } if pending & wanted != 0 => return Ok(State::Continues),
             Wait::Signal { mask_at, .. } | Wait::Objects { mask_at, .. } => mask_at,
             _ => 0,
         };
         let blocked = if mask_at == 0 {
-            blocked
+            status.sigblk
         } else {
             self.memory().get(mask_at)?
         };
-        if pending & !blocked & !ignored & (caught | !IGNORED_BY_DEFAULT) == 0 {
+        if pending & !blocked & !status.sigign & (status.sigcgt | !IGNORED_BY_DEFAULT) == 0 {
             return Ok(State::Waits(wait));
         }
         match (wait, self.thread().progress.transferred) {

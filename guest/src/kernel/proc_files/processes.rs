@@ -8,7 +8,7 @@ use super::{TICK_NS, mount_info, mounts};
 use crate::identity::{IdKind, Identity};
 use crate::kernel::{Kernel, State, Thread};
 use crate::sandbox::numbers_in;
-use crate::tracee::Tracee;
+use crate::tracee::{InnerIds, Tracee};
 
 /// The process that adopts orphans. On the host it is a copy of the simulator, so all that is shown
 /// of it is made up.
@@ -243,11 +243,17 @@ impl Kernel<'_> {
         let Some(thread) = thread else {
             return Ok(Summary::of_init());
         };
-        let [process, group, session] = thread.tracee.status(["NStgid", "NSpgid", "NSsid"], 10)?;
+        let InnerIds {
+            process,
+            group,
+            session,
+            ..
+        } = thread.tracee.inner_ids()?;
+        let status = thread.tracee.status()?;
         let parent = self.system.processes[&thread.process].parent;
         Ok(Summary {
             id: thread.id,
-            signals: thread.tracee.status(["SigBlk", "SigIgn", "SigCgt"], 16)?,
+            signals: [status.sigblk, status.sigign, status.sigcgt],
             name: thread.tracee.name()?,
             state: match thread.state {
                 State::Waits(_) => "S (sleeping)",
