@@ -66,6 +66,15 @@ enum Untested {
     Unlike,
     #[error("a second crash in the saves that a next run repeats")]
     LikeSaves,
+    #[error("saving after a kill that leaves {0}: the program fails on those files")]
+    RunFails(String),
+    #[error("saving after a kill that leaves {0}: that run would need the killed run's $TMPDIR")]
+    NeedsTmpdir(String),
+    #[error(
+        "saving after a kill that leaves {0}: the check rejects a crash of the next run even without that. \
+         Either it knows only one run, or a second run is not crash-safe. To tell, start the program twice in the tested command"
+    )]
+    CheckKnowsOneRun(String),
 }
 
 /// Why the test ends early.

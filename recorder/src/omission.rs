@@ -269,6 +269,11 @@ pub(crate) enum Omission {
     )]
     LaterRunRefuses(String),
     #[error(
+        "saving after a kill: the next run does not end in time. If the program is only slow, raise --check-limit. \
+         If it must run only once, pass --no-later-saves"
+    )]
+    NextRunHangs,
+    #[error(
         "saving after a crash: no run after one has saved anything that could be compared. Make the \
          workload save new records in each run, or pass --no-later-saves"
     )]
@@ -384,7 +389,7 @@ impl Omission {
             HiddenStates { .. } | SavesElsewhere { .. } | OpensNothing { .. } | NoReference | NoOldFiles | NoOldFileChanged
             | IgnoresNewFiles(_) | Files(..) | RecoveriesInProcess | RecoveryUnseen | RecoveryFailed
             | RecoveryAsynchronous | LaterSavesUnlike | LaterSavesDiffer | RestartAfterKillUnlike | LaterSavesRepeat
-            | LaterRunFails(_) | LaterRunRefuses(_) | TempFilesUnlike(_) | FailsBesideLeftovers { .. } | LeftoverUntried { .. }
+            | LaterRunFails(_) | LaterRunRefuses(_) | NextRunHangs | TempFilesUnlike(_) | FailsBesideLeftovers { .. } | LeftoverUntried { .. }
             | LaterSavesChangeOutside(_) | LaterSavesUnrecorded(_) | NoFaultTarget(_) | FaultsInSetup
             | NotRepeatable(_) | FailsWithoutFault | RestartRejected | RestartFails | RestartHangs
             | SkippedLine | RestartUnlike | RefusedAfterFault(_) | UnseenStores | UnknownClasses => Some(GapClass::Blind),

@@ -10,10 +10,6 @@ use super::{Entry, Kind, SimFs};
 /// So many of the first acknowledgements are examined, and so many of each kind that recurs.
 const FIRST_SAVES: usize = 16;
 const SAVES_PER_KIND: usize = 8;
-/// A kind's name has at most so many words.
-const WORDS_MAX: usize = 6;
-/// So many kinds are examined for each length of their names. With more, the last word is a key.
-const KINDS_MAX: usize = 16;
 
 /// An acknowledgement.
 pub struct Save<'a> {
@@ -36,27 +32,31 @@ fn recurring_kinds(texts: &[&str]) -> BTreeSet<Vec<usize>> {
         let words = text
             .split(|letter: char| !letter.is_alphanumeric())
             .map(kind_of);
-        Vec::from_iter(words.filter(|word| !word.is_empty()).take(WORDS_MAX))
+        Vec::from_iter(words.filter(|word| !word.is_empty()))
     };
     let words = Vec::from_iter(texts.iter().map(words_of));
-    let of_length = |length: usize| {
-        let beginnings = words.iter().map(|words| &words[..length.min(words.len())]);
-        recurring(beginnings).into_iter().take(KINDS_MAX)
-    };
-    // Lines that differ only in their numbers are surely of one kind, so no limit applies to them.
-    let mut kinds = recurring(texts.iter().copied().map(kind_of));
-    kinds.extend((1..=WORDS_MAX).flat_map(of_length));
+    let all = Vec::from_iter(0..texts.len());
+    let mut kinds = BTreeSet::from_iter(recurring(&all, |line| kind_of(texts[line])));
+    let mut to_divide = vec![(all, 0)];
+    while let Some((lines, shared_words)) = to_divide.pop() {
+        for members in recurring(&lines, |line| words[line].get(shared_words)) {
+            kinds.insert(members.clone());
+            if shared_words < words[members[0]].len() {
+                to_divide.push((members, shared_words + 1));
+            }
+        }
+    }
+    kinds.retain(|members| members.len() < texts.len());
     kinds
 }
 
-/// The indexes of each name that occurs more than once, unless there is no other name.
-fn recurring<N: Ord>(names: impl ExactSizeIterator<Item = N>) -> BTreeSet<Vec<usize>> {
-    let all = names.len();
+/// The groups of `lines` that have the same name, without those of one line.
+fn recurring<N: Ord>(lines: &[usize], name_of: impl Fn(usize) -> N) -> Vec<Vec<usize>> {
     let mut by_name: BTreeMap<N, Vec<usize>> = BTreeMap::new();
-    for (index, name) in names.enumerate() {
-        by_name.entry(name).or_default().push(index);
+    for &line in lines {
+        by_name.entry(name_of(line)).or_default().push(line);
     }
-    let recurs = |members: &Vec<usize>| (2..all).contains(&members.len());
+    let recurs = |members: &Vec<usize>| members.len() > 1;
     by_name.into_values().filter(recurs).collect()
 }
 

@@ -5,17 +5,18 @@
 //! that the first has prevented, or those before and after the life of a transient entry, which may commit a save.
 
 use std::collections::BTreeSet;
+use std::mem::discriminant;
 use std::time::Duration;
 
 use afterimage_disk::explain::{self, CheckError, CheckRequest, Crash, Progress, StateChecker};
 use afterimage_disk::explore::Level;
 use afterimage_disk::recording::{Outline, role};
 
-use super::rerun::{Rerunner, executor_of};
+use super::rerun::{Rerunner, executor_of, has_temp_files};
 use super::restarts::{filled_at, runnable};
 use super::search::{NewSaves, search_saves};
 use super::transient::Transients;
-use super::{Stop, Tested};
+use super::{Stop, Tested, Untested};
 use crate::capture::acks::AckTexts;
 use crate::check::{Acks, Cache, Check, Checker, Checking, Executor, NextRun, Trouble, first_word};
 use crate::faults::moment;
@@ -39,8 +40,10 @@ struct Twins {
 enum Outcome {
     Passed,
     Failed(Box<Recovery>),
-    /// The check rejects the kill itself, or the program fails on its files.
-    Untried,
+    /// The search of the first run reports that, or has suppressed it.
+    KillFails,
+    RunFails,
+    NeedsTmpdir,
 }
 
 /// Begins no new kill once the search has spent `until`. Returns whether none is left.
@@ -81,16 +84,17 @@ pub(super) fn crash_next_runs(
         search(executor_of(checker))
     };
     match searched {
-        Ok(()) => (),
-        Err(Stop::OutOfTime) if !budget.has_time() => (),
-        // The program hangs or can't be recorded. The report says that such saves are up to the check.
-        Err(Stop::OutOfTime | Stop::LeftOut(_)) => tested.checked_kills = kills.len(),
+        Ok(()) | Err(Stop::OutOfTime) => (),
+        Err(Stop::LeftOut(why)) => {
+            tested.left_out.insert(why);
+            tested.checked_kills = kills.len();
+        }
         Err(Stop::Trouble(trouble)) => return Err(trouble),
     }
     Ok(tested.checked_kills == kills.len() || tested.failed.is_some())
 }
 
-/// Lists the kill in the report if its next run has a verdict.
+/// Lists the kill in the report: as a start if its next run has a verdict, and else as not tested.
 fn test_after(
     checker: &Checker<'_>,
     recording: &Recording,
@@ -103,17 +107,28 @@ fn test_after(
     let is_reused = earlier.is_some_and(|earlier| earlier.next_runs.contains_key(&crash));
     let (mut gaps, known) = (BTreeSet::new(), checker.set_aside());
     let mut after = |at: usize| after_kill(checker, recording, rerunner, at, &mut gaps);
-    match (!is_reused).then(|| after(next.kill)).transpose()? {
-        None | Some(Outcome::Passed) => (),
-        Some(Outcome::Untried) => return Ok(()),
-        Some(Outcome::Failed(run)) => {
-            for twin in &next.twins {
-                if !matches!(after(*twin)?, Outcome::Passed) {
-                    return Ok(());
+    let untested: Option<fn(String) -> Untested> =
+        match (!is_reused).then(|| after(next.kill)).transpose()? {
+            None | Some(Outcome::Passed) => None,
+            Some(Outcome::KillFails) => return Ok(()),
+            Some(Outcome::RunFails) => Some(Untested::RunFails),
+            Some(Outcome::NeedsTmpdir) => Some(Untested::NeedsTmpdir),
+            Some(Outcome::Failed(run)) => {
+                let mut twins_pass = true;
+                for twin in &next.twins {
+                    twins_pass = twins_pass && matches!(after(*twin)?, Outcome::Passed);
                 }
+                tested.failed = twins_pass.then_some(*run);
+                (!twins_pass).then_some(Untested::CheckKnowsOneRun)
             }
-            tested.failed = Some(*run);
+        };
+    if let Some(reason) = untested {
+        let reason = reason(next.leaves.clone());
+        // One example of each reason is enough.
+        if !(tested.untested.iter()).any(|known| discriminant(known) == discriminant(&reason)) {
+            tested.untested.insert(reason);
         }
+        return Ok(());
     }
     if tested.failed.is_none() && gaps.is_empty() && checker.set_aside() == known {
         tested.passed.insert(crash.clone(), Pass::Saved);
@@ -182,10 +197,13 @@ fn after_kill(
         checker.conclude(&killed.disk, of_kill)?,
         explain::Verdict::Pass
     ) {
-        return Ok(Outcome::Untried);
+        return Ok(Outcome::KillFails);
+    }
+    if has_temp_files(&killed.disk) {
+        return Ok(Outcome::NeedsTmpdir);
     }
     let Some(run) = rerunner.after_kill(&killed)? else {
-        return Ok(Outcome::Untried);
+        return Ok(Outcome::RunFails);
     };
     let check = LaterCheck::new(checker, recording, &run);
     let crash = Crash::kill(profile, at);

@@ -88,7 +88,7 @@ impl Start<'_> {
 }
 
 /// A recording can't continue with those files, unless the run gets them.
-fn has_temp_files(disk: &SimFs) -> bool {
+pub(super) fn has_temp_files(disk: &SimFs) -> bool {
     let is_in_tmpdir = |path: &str| tmpdir::contains(path) && path != tmpdir::NAME;
     disk.entries().iter().any(|entry| is_in_tmpdir(&entry.path))
 }
@@ -220,9 +220,6 @@ impl<'a, 'c, 'e> Rerunner<'a, 'c, 'e> {
 
     /// The recording of a kill and of the run after it. `None` unless that run succeeds.
     pub fn after_kill(&mut self, killed: &Moment) -> Result<Option<NextRun>, Stop> {
-        if has_temp_files(&killed.disk) {
-            return Ok(None);
-        }
         let start = Start {
             disk: &killed.disk,
             lock_age: LockAge::AfterReboot,
@@ -230,8 +227,10 @@ impl<'a, 'c, 'e> Rerunner<'a, 'c, 'e> {
         };
         let limit = self.explore.check_limit.min(self.checker.budget.left());
         let attempt = self.attempt(&start, killed.at, limit)?;
-        if attempt.run.end == Some(End::Stopped) {
-            return Err(Stop::OutOfTime);
+        match attempt.run.end {
+            Some(End::Stopped) if limit < self.explore.check_limit => return Err(Stop::OutOfTime),
+            Some(End::Stopped) => return Err(Stop::LeftOut(Omission::NextRunHangs)),
+            _ => (),
         }
         Ok(self.has_succeeded(&attempt.run).then_some(attempt.recorded))
     }

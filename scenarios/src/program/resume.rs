@@ -235,6 +235,7 @@ mod tests {
             include_str!("../../tests/golden/resume-1.json"),
             include_str!("../../tests/golden/resume-1-dependencies.json"),
             include_str!("../../tests/golden/resume-1-next-runs.json"),
+            include_str!("../../tests/golden/resume-1-skips-nothing.json"),
         ] {
             let file = ResumeFile::parse(text).unwrap();
             assert_eq!(serde_json::to_string(&file).unwrap(), text.trim_end());

@@ -122,19 +122,20 @@ fn a_kind_of_line_may_have_any_keys_and_share_a_file() {
 #[test]
 fn a_check_must_verify_the_last_of_many_kinds() {
     require!(recorder());
-    let shell = Shell::new();
     let kinds = "a b c d e f g h i j k l m n o p z";
-    let save = "echo $kind$n > t; sync t; mv t $kind$n; sync .; echo $kind$n";
-    let saves = format!("for kind in {kinds}; do for n in 1 2; do {save}; done; done");
-    shell.script("program", &format!("#!/bin/sh\n{saves}\n"));
-    let check = "for key in $(grep -v z $2); do grep -qx $key $1/$key || exit; done";
-    shell.script("check", &format!("#!/bin/sh\n{check}\n"));
-    assert_blind(
-        &shell,
-        "--check ./check --no-later-saves",
-        "./program",
-        "z1",
-    );
+    let check = "for key in $(grep -v z $2 | sed 's/.*:  *//; s/ //'); do grep -qx $key $1/$key || exit; done";
+    for (keys, line, first_ignored) in [
+        ("1 2", "$kind$key", "z1"),
+        ("x y", "one two three four five six: $kind $key", "six: z x"),
+    ] {
+        let shell = Shell::new();
+        let save = format!("echo $kind$key > t; sync t; mv t $kind$key; sync .; echo {line}");
+        let saves = format!("for kind in {kinds}; do for key in {keys}; do {save}; done; done");
+        shell.script("program", &format!("#!/bin/sh\n{saves}\n"));
+        shell.script("check", &format!("#!/bin/sh\n{check}\n"));
+        let options = "--check ./check --no-later-saves";
+        assert_blind(&shell, options, "./program", first_ignored);
+    }
 }
 
 #[test]

@@ -12,7 +12,7 @@ use crate::machine::recorder;
 
 const CHECK: &str = "--check ./check";
 /// The old record is there, and a new one for each line.
-const COUNTS: &str = "grep -q old $1/log && [ $(grep -c new $1/log) -ge $(wc -l < $2) ]";
+pub const COUNTS: &str = "grep -q old $1/log && [ $(grep -c new $1/log) -ge $(wc -l < $2) ]";
 
 fn checked(check: &str, program: &str) -> Shell {
     let shell = shell(":", program);
@@ -76,11 +76,8 @@ fn a_check_that_knows_only_one_run_raises_no_alarm() {
     // After a kill between a save and its line, the next run makes it two saves without a line.
     let at_most_one = "[ $(grep -c new $1/log) -le $(($(wc -l < $2) + 1)) ]";
     let program = format!("{REPLACE}; echo saved");
-    test(
-        &checked(&format!("{COUNTS} && {at_most_one}"), &program),
-        CHECK,
-        0,
-    );
+    let strict = checked(&format!("{COUNTS} && {at_most_one}"), &program);
+    assert_has(&test(&strict, CHECK, 0).0, &["it knows only one run"]);
     // The leftover commits the save.
     let intent = "if [ -s pending ]; then echo new >> log; sync log; rm pending; sync .; fi";
     let intends = format!("{intent}; echo 1 > pending; sync pending .; {intent}; echo saved");
@@ -91,7 +88,22 @@ fn a_check_that_knows_only_one_run_raises_no_alarm() {
         0,
     );
     let tidies = format!("if [ -e t ]; then rm t; echo tidied; fi; {program}");
-    test(&checked(COUNTS, &tidies), CHECK, 0);
+    let (text, _) = test(&checked(COUNTS, &tidies), CHECK, 0);
+    assert_has(&text, &["!it knows only one run"]);
+}
+
+#[test]
+fn a_next_run_without_a_verdict_is_in_the_report() {
+    require!(recorder());
+    let once = |again: &str| {
+        let program = format!("if grep -q new log; then {again}; fi; {REPLACE}; echo saved");
+        checked(COUNTS, &program)
+    };
+    let (text, _) = test(&once("exit 7"), CHECK, 0);
+    assert_has(&text, &["unsynced: the program fails on those files"]);
+    let hangs = once("exec tail -f /dev/null");
+    let (text, _) = test(&hangs, &format!("{CHECK} --check-limit 3s"), 3);
+    assert_has(&text, &["the next run does not end in time"]);
 }
 
 #[test]

@@ -7,6 +7,7 @@ use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Shell;
+use super::checked_runs::COUNTS;
 use super::reports::assert_has;
 use super::restarts::REPLACE;
 use crate::machine::recorder;
@@ -198,17 +199,23 @@ fn an_old_or_new_search_of_a_release_resumes_under_its_own_rule() {
 #[test]
 fn a_search_that_is_stopped_among_the_next_runs_goes_on_with_the_rest() {
     require!(recorder());
+    stop_among_next_runs("--observe ./show");
+    stop_among_next_runs("--check ./counts");
+}
+
+fn stop_among_next_runs(check: &str) {
     // Counts the runs beside the temporary file, and interrupts the command at the second.
     let count = "echo >> \"$RUNS\"; [ \"$(wc -l < \"$RUNS\")\" != 2 ] || { kill -INT $PPID; until grep -q stopping <&3; do :; done; }";
     let shell = super::restarts::shell(
         "cat log",
         &format!("if [ -e t ]; then {count}; fi; {REPLACE}; echo saved"),
     );
+    shell.script("counts", &format!("#!/bin/sh\n{COUNTS}\n"));
     shell.run_expecting("mkdir runs state", 0);
     let run = |options: &str, status| {
         let command = format!(
             "export RUNS=$PWD/runs/n AFTERIMAGE_NO_NAMESPACES=1; exec afterimage test --jobs 1 --allow-write runs \
-             --copy log --observe ./show --json - {options} -- ./program 2> runs/log 3< runs/log"
+             --copy log {check} --json - {options} -- ./program 2> runs/log 3< runs/log"
         );
         let report = shell.json(&command, status);
         (report, fs::read(shell.path().join("runs/n")).unwrap().len())
