@@ -10,6 +10,7 @@
 mod checked;
 mod describe;
 mod judge;
+mod later_check;
 mod leftovers;
 mod rerun;
 mod restarts;
@@ -66,15 +67,12 @@ enum Untested {
     Unlike,
     #[error("a second crash in the saves that a next run repeats")]
     LikeSaves,
-    #[error("saving after a kill that leaves {0}: the program fails on those files")]
-    RunFails(String),
+    #[error("saving after a kill: the program also fails when it is run again after a clean exit")]
+    RunsOnlyOnce,
     #[error("saving after a kill that leaves {0}: that run would need the killed run's $TMPDIR")]
     NeedsTmpdir(String),
-    #[error(
-        "saving after a kill that leaves {0}: the check rejects a crash of the next run even without that. \
-         Either it knows only one run, or a second run is not crash-safe. To tell, start the program twice in the tested command"
-    )]
-    CheckKnowsOneRun(String),
+    #[error("saving after a kill: the check also rejects a second run after a clean exit")]
+    CheckKnowsOneRun,
 }
 
 /// Why the test ends early.

@@ -274,6 +274,21 @@ pub(crate) enum Omission {
     )]
     NextRunHangs,
     #[error(
+        "saving after a kill: the program fails on its files ({0}), but not after a clean exit. Make it \
+         continue where it stopped. If it refuses by design, pass its message to --known"
+    )]
+    FailsAfterKill(String),
+    #[error(
+        "saving after the kill {0}: the check rejects the next run, but not one after a clean exit. Either that run loses \
+         data, or the check does not expect it. To tell, use --observe. If the program runs only once, pass --no-later-saves"
+    )]
+    RejectedAfterKill(String),
+    #[error(
+        "saving after a kill: the check fails if the next run's line {0} is an acknowledgement, and no line \
+         of the first run begins like it. Say which lines are acknowledgements: pass --ack TEXT for each kind"
+    )]
+    UnclearLaterLine(String),
+    #[error(
         "saving after a crash: no run after one has saved anything that could be compared. Make the \
          workload save new records in each run, or pass --no-later-saves"
     )]
@@ -383,13 +398,14 @@ impl Omission {
             LateOutput | NoCheck | NothingToLose | IgnoresAcknowledgements | ShowsNoChange | ShowsNoLoss
             | UnshownSave(_) | ShowsNoContents | IgnoresContents | IgnoresKind(_) | IgnoresAbsence | NoLaterSave | CheckNeverSaves(_)
             | PrintsEarly | SavesAfterLastLine | SavesAfterLine | UnclearLine(_) | VanishingData(_) | NoAcknowledgement(_) | IgnoresLines
-            | IgnoresLaterAcknowledgements => {
+            | IgnoresLaterAcknowledgements | UnclearLaterLine(_) => {
                 tests_durability.then_some(GapClass::Blind)
             }
             HiddenStates { .. } | SavesElsewhere { .. } | OpensNothing { .. } | NoReference | NoOldFiles | NoOldFileChanged
             | IgnoresNewFiles(_) | Files(..) | RecoveriesInProcess | RecoveryUnseen | RecoveryFailed
             | RecoveryAsynchronous | LaterSavesUnlike | LaterSavesDiffer | RestartAfterKillUnlike | LaterSavesRepeat
-            | LaterRunFails(_) | LaterRunRefuses(_) | NextRunHangs | TempFilesUnlike(_) | FailsBesideLeftovers { .. } | LeftoverUntried { .. }
+            | LaterRunFails(_) | LaterRunRefuses(_) | NextRunHangs | FailsAfterKill(_) | RejectedAfterKill(_)
+            | TempFilesUnlike(_) | FailsBesideLeftovers { .. } | LeftoverUntried { .. }
             | LaterSavesChangeOutside(_) | LaterSavesUnrecorded(_) | NoFaultTarget(_) | FaultsInSetup
             | NotRepeatable(_) | FailsWithoutFault | RestartRejected | RestartFails | RestartHangs
             | SkippedLine | RestartUnlike | RefusedAfterFault(_) | UnseenStores | UnknownClasses => Some(GapClass::Blind),

@@ -4,7 +4,7 @@
 //! first save once another is. It also rejects files that are spoiled. Several lines are tried, because the program may delete what it has saved.
 
 use afterimage_disk::__private::{
-    Save, Spoiled, changed_paths, ignored_kind, saves_of_each_kind, saves_only_names,
+    Save, Spoiled, ignored_kind, saves_of_each_kind, saves_only_names,
 };
 use afterimage_disk::disk::{Kind, Profile, SimFs};
 use afterimage_disk::recording::{finished, quoted};
@@ -80,11 +80,7 @@ fn ignored_kind_of_line(
         let before = std::mem::replace(&mut before, disk.fork());
         if probed[saves.len()] == printed {
             let [old, new] = [&before, &disk].map(tmpdir::visible_entries);
-            saves.push(Save {
-                text: lines[printed],
-                paths: changed_paths(&old, &new),
-                disk: disk.fork(),
-            });
+            saves.push(Save::new(lines[printed], &old, &new, disk.fork()));
             before_saves.push(before);
         }
         printed += 1;

@@ -3,22 +3,22 @@
 //! Such a check was written for a single run, and may reject what any second one does. So a failure counts
 //! only if the next run passes after the *twins* of its kill, which have the same data: the kill after a sync
 //! that the first has prevented, or those before and after the life of a transient entry, which may commit a save.
+//! If a twin fails too, the run after the clean exit decides: the twin of the kill at the last acknowledgement.
 
 use std::collections::BTreeSet;
-use std::mem::discriminant;
 use std::time::Duration;
 
-use afterimage_disk::explain::{self, CheckError, CheckRequest, Crash, Progress, StateChecker};
+use afterimage_disk::explain::{self, Crash};
 use afterimage_disk::explore::Level;
 use afterimage_disk::recording::{Outline, role};
 
+use super::later_check::{LaterCheck, LaterLines};
 use super::rerun::{Rerunner, executor_of, has_temp_files};
 use super::restarts::{filled_at, runnable};
 use super::search::{NewSaves, search_saves};
 use super::transient::Transients;
 use super::{Stop, Tested, Untested};
-use crate::capture::acks::AckTexts;
-use crate::check::{Acks, Cache, Check, Checker, Checking, Executor, NextRun, Trouble, first_word};
+use crate::check::{Cache, Check, Checker, Checking, Executor, Explore, Trouble};
 use crate::faults::moment;
 use crate::omission::Omission;
 use crate::recording::{Op, Recording};
@@ -35,6 +35,7 @@ struct Twins {
     twins: Vec<usize>,
     /// What only the first leaves, in words.
     leaves: String,
+    is_beside_leftover: bool,
 }
 
 enum Outcome {
@@ -42,7 +43,8 @@ enum Outcome {
     Failed(Box<Recovery>),
     /// The search of the first run reports that, or has suppressed it.
     KillFails,
-    RunFails,
+    /// With the program's exit in words.
+    RunFails(String),
     NeedsTmpdir,
 }
 
@@ -107,28 +109,24 @@ fn test_after(
     let is_reused = earlier.is_some_and(|earlier| earlier.next_runs.contains_key(&crash));
     let (mut gaps, known) = (BTreeSet::new(), checker.set_aside());
     let mut after = |at: usize| after_kill(checker, recording, rerunner, at, &mut gaps);
-    let untested: Option<fn(String) -> Untested> =
-        match (!is_reused).then(|| after(next.kill)).transpose()? {
-            None | Some(Outcome::Passed) => None,
-            Some(Outcome::KillFails) => return Ok(()),
-            Some(Outcome::RunFails) => Some(Untested::RunFails),
-            Some(Outcome::NeedsTmpdir) => Some(Untested::NeedsTmpdir),
-            Some(Outcome::Failed(run)) => {
-                let mut twins_pass = true;
-                for twin in &next.twins {
-                    twins_pass = twins_pass && matches!(after(*twin)?, Outcome::Passed);
-                }
-                tested.failed = twins_pass.then_some(*run);
-                (!twins_pass).then_some(Untested::CheckKnowsOneRun)
-            }
-        };
-    if let Some(reason) = untested {
-        let reason = reason(next.leaves.clone());
-        // One example of each reason is enough.
-        if !(tested.untested.iter()).any(|known| discriminant(known) == discriminant(&reason)) {
-            tested.untested.insert(reason);
+    let conclusion = if is_reused {
+        Conclusion::Passed
+    } else {
+        conclude(checker.explore, recording, next, &mut after)?
+    };
+    match conclusion {
+        Conclusion::Passed => (),
+        Conclusion::Failed(run) => tested.failed = Some(*run),
+        Conclusion::Blind(gap) => drop(gaps.insert(gap)),
+        Conclusion::Untested(fact) => {
+            tested.untested.extend(fact);
+            return Ok(());
         }
-        return Ok(());
+        Conclusion::Known(texts) => {
+            tested.known += 1;
+            tested.matched.extend(texts);
+            return Ok(());
+        }
     }
     if tested.failed.is_none() && gaps.is_empty() && checker.set_aside() == known {
         tested.passed.insert(crash.clone(), Pass::Saved);
@@ -138,6 +136,72 @@ fn test_after(
     let what = format!("a kill that leaves {}", next.leaves);
     tested.report.starts.push(LaterSaveStart { crash, what });
     Ok(())
+}
+
+/// What the run after a kill means, beside the runs that it is compared with.
+enum Conclusion {
+    Passed,
+    Failed(Box<Recovery>),
+    Blind(Omission),
+    /// `None` if another part of the report has the reason.
+    Untested(Option<Untested>),
+    /// The program refuses to run, with a message that has these texts of `--known`.
+    Known(Vec<String>),
+}
+
+/// `after` gives the outcome of the run that follows so many events.
+fn conclude(
+    explore: &Explore,
+    recording: &Recording,
+    next: &Twins,
+    after: &mut dyn FnMut(usize) -> Result<Outcome, Stop>,
+) -> Result<Conclusion, Stop> {
+    let exit = recording.events.len();
+    let run = match after(next.kill)? {
+        Outcome::Passed => return Ok(Conclusion::Passed),
+        Outcome::KillFails => return Ok(Conclusion::Untested(None)),
+        Outcome::NeedsTmpdir => {
+            let fact = Untested::NeedsTmpdir(next.leaves.clone());
+            return Ok(Conclusion::Untested(Some(fact)));
+        }
+        // The restarts beside leftovers have their own controls and advice.
+        Outcome::RunFails(_) if next.is_beside_leftover => return Ok(Conclusion::Untested(None)),
+        Outcome::RunFails(how) => {
+            let mut known = explore.known.clone();
+            known.retain(|text| how.contains(text));
+            return Ok(if !known.is_empty() {
+                Conclusion::Known(known)
+            } else if let Outcome::RunFails(_) = after(exit)? {
+                Conclusion::Untested(Some(Untested::RunsOnlyOnce))
+            } else {
+                Conclusion::Blind(Omission::FailsAfterKill(how))
+            });
+        }
+        Outcome::Failed(run) => run,
+    };
+    let mut twins_pass = true;
+    for twin in &next.twins {
+        twins_pass = twins_pass && matches!(after(*twin)?, Outcome::Passed);
+    }
+    if twins_pass {
+        return Ok(Conclusion::Failed(run));
+    }
+    let last_line = recording
+        .events
+        .iter()
+        .rposition(|event| event.op.is_print());
+    match (after(exit)?, last_line) {
+        (Outcome::Failed(_), _) => {
+            return Ok(Conclusion::Untested(Some(Untested::CheckKnowsOneRun)));
+        }
+        (Outcome::Passed, Some(line)) if let Outcome::Failed(run) = after(line + 1)? => {
+            return Ok(Conclusion::Failed(run));
+        }
+        _ => (),
+    }
+    Ok(Conclusion::Blind(Omission::RejectedAfterKill(
+        run.first.to_string(),
+    )))
 }
 
 /// One for each transient entry, and for the first sync of each kind of file.
@@ -154,6 +218,7 @@ fn kills(recording: &Recording, level: Level) -> Vec<Twins> {
             .chain(gone_at(recording, path, event))
             .collect(),
         leaves: path.to_owned(),
+        is_beside_leftover: true,
     });
     let outline = Outline::of(recording);
     let mut roles = BTreeSet::new();
@@ -164,6 +229,7 @@ fn kills(recording: &Recording, level: Level) -> Vec<Twins> {
             kill: event,
             twins: vec![event + 1],
             leaves: format!("{} unsynced", if path.is_empty() { "." } else { path }),
+            is_beside_leftover: false,
         })
     });
     (beside_leftovers.take(max).chain(before_syncs.take(max))).collect()
@@ -202,71 +268,27 @@ fn after_kill(
     if has_temp_files(&killed.disk) {
         return Ok(Outcome::NeedsTmpdir);
     }
-    let Some(run) = rerunner.after_kill(&killed)? else {
-        return Ok(Outcome::RunFails);
+    let run = match rerunner.after_kill(&killed)? {
+        Ok(run) => run,
+        Err(how) => return Ok(Outcome::RunFails(how)),
     };
-    let check = LaterCheck::new(checker, recording, &run);
     let crash = Crash::kill(profile, at);
-    let failed = search_saves(checker, &crash, &run, NewSaves::of(&run), &check, gaps)?;
-    Ok(failed.map_or(Outcome::Passed, |run| Outcome::Failed(Box::new(run))))
-}
-
-/// Gives the check the lines of both runs.
-struct LaterCheck<'a, 'c> {
-    first: &'a Checker<'c>,
-    earlier_lines: usize,
-    /// The next run's lines, without those that are unlike any of the first run: a recovery may print its own.
-    lines: Vec<Vec<u8>>,
-    /// For each of those, its index among the lines of both runs.
-    indexes: Vec<usize>,
-}
-
-impl<'a, 'c> LaterCheck<'a, 'c> {
-    fn new(first: &'a Checker<'c>, recording: &Recording, run: &NextRun) -> Self {
-        let kinds = BTreeSet::from_iter(recording.printed().map(first_word));
-        let is_known = |line: &str| kinds.contains(first_word(line));
-        let earlier_lines = run.earlier_lines();
-        // Each line may begin with a new key.
-        let takes_all = AckTexts::of(recording).are_given()
-            || !run.recording.printed().skip(earlier_lines).any(is_known);
-        let all = run.recording.printed().zip(run.recording.printed_bytes());
-        let taken = (all.enumerate().skip(earlier_lines))
-            .filter(|(_, (line, _))| takes_all || is_known(line));
-        let (indexes, lines) = taken.map(|(index, (_, bytes))| (index, bytes)).unzip();
-        LaterCheck {
-            first,
-            earlier_lines,
-            lines,
-            indexes,
+    let mut search = |lines: Vec<usize>| {
+        let check = LaterCheck::new(checker, recording, &run, lines);
+        search_saves(checker, &crash, &run, NewSaves::of(&run), &check, gaps)
+    };
+    let lines = LaterLines::of(recording, &run);
+    if let Some(failed) = search(lines.acknowledgements.clone())? {
+        return Ok(Outcome::Failed(Box::new(failed)));
+    }
+    if let Some(unclear) = lines.unclear.first() {
+        let mut all = [&lines.acknowledgements[..], &lines.unclear].concat();
+        all.sort_unstable();
+        if search(all)?.is_some() {
+            let line = run.recording.printed().nth(*unclear);
+            let line = line.expect("the index is that of a line");
+            gaps.insert(Omission::UnclearLaterLine(format!("{line:?}")));
         }
     }
-}
-
-impl StateChecker for LaterCheck<'_, '_> {
-    fn check(&self, request: &CheckRequest<'_>) -> Result<explain::Verdict, CheckError> {
-        let executor = executor_of(self.first);
-        let verdict = self.first.with_integrity(request.acknowledged, |count| {
-            let first = count.min(self.earlier_lines);
-            let acks = Acks {
-                first,
-                later: &self.lines[..count - first],
-            };
-            Ok(executor
-                .observe(request.disk, acks, Cache::of(request))?
-                .verdict)
-        });
-        Ok(self.first.conclude(request.disk, verdict)?)
-    }
-
-    fn acknowledged(&self, _events: usize, printed: usize) -> usize {
-        printed.min(self.earlier_lines) + self.indexes.partition_point(|index| *index < printed)
-    }
-
-    fn may_reject_initial_files(&self) -> bool {
-        true
-    }
-
-    fn go_on(&self, _progress: &Progress) -> bool {
-        self.first.budget.has_time()
-    }
+    Ok(Outcome::Passed)
 }

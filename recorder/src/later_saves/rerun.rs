@@ -218,8 +218,8 @@ impl<'a, 'c, 'e> Rerunner<'a, 'c, 'e> {
         Ok((rerun, attempt.recorded))
     }
 
-    /// The recording of a kill and of the run after it. `None` unless that run succeeds.
-    pub fn after_kill(&mut self, killed: &Moment) -> Result<Option<NextRun>, Stop> {
+    /// The recording of a kill and of the run after it. The inner error says how that run has failed.
+    pub fn after_kill(&mut self, killed: &Moment) -> Result<Result<NextRun, String>, Stop> {
         let start = Start {
             disk: &killed.disk,
             lock_age: LockAge::AfterReboot,
@@ -232,7 +232,10 @@ impl<'a, 'c, 'e> Rerunner<'a, 'c, 'e> {
             Some(End::Stopped) => return Err(Stop::LeftOut(Omission::NextRunHangs)),
             _ => (),
         }
-        Ok(self.has_succeeded(&attempt.run).then_some(attempt.recorded))
+        if !self.has_succeeded(&attempt.run) {
+            return Ok(Err(attempt.run.ending));
+        }
+        Ok(Ok(attempt.recorded))
     }
 
     fn has_succeeded(&self, run: &ProgramRun) -> bool {

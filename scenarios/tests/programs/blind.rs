@@ -120,6 +120,41 @@ fn a_kind_of_line_may_have_any_keys_and_share_a_file() {
 }
 
 #[test]
+fn a_kind_may_stand_after_its_key_occur_once_delete_or_append() {
+    require!(recorder());
+    let users = "for key in ann bob cy; do echo $key > $key; echo $key >> all; sync $key all .; echo $key user; done";
+    let of_users = "for key in $(sed -n 's/ user//p' $2); do grep -qx $key $1/$key || exit; done";
+    for (keys, save, verify) in [
+        (
+            "pen ink",
+            "echo $key > $key; sync $key .",
+            "grep -qx $key $1/$key",
+        ),
+        (
+            "pen",
+            "echo $key > $key; sync $key .",
+            "grep -qx $key $1/$key",
+        ),
+        ("pen ink", "rm $key.old; sync .", "! [ -e $1/$key.old ]"),
+        (
+            "pen ink",
+            "echo $key >> all; sync all",
+            "grep -qx $key $1/all",
+        ),
+    ] {
+        let shell = Shell::new();
+        let orders = format!("for key in {keys}; do {save}; echo $key order; done");
+        shell.script("program", &format!("#!/bin/sh\n{users}; {orders}\n"));
+        let options = "--check ./check --no-later-saves --setup 'touch pen.old ink.old'";
+        shell.script("check", &format!("#!/bin/sh\n{of_users}\n"));
+        assert_blind(&shell, options, "./program", "pen order");
+        let of_orders = format!("for key in $(sed -n 's/ order//p' $2); do {verify} || exit; done");
+        shell.script("check", &format!("#!/bin/sh\n{of_users}; {of_orders}\n"));
+        assert_sees(&shell, options, "./program");
+    }
+}
+
+#[test]
 fn a_check_must_verify_the_last_of_many_kinds() {
     require!(recorder());
     let kinds = "a b c d e f g h i j k l m n o p z";

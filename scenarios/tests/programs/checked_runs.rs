@@ -71,13 +71,64 @@ fn the_check_gets_a_line_that_begins_with_a_new_key() {
 }
 
 #[test]
+fn a_line_that_may_begin_with_a_new_key_is_not_withheld_in_silence() {
+    require!(recorder());
+    let check = "for key in $(sed -n 's/ saved//p' $2); do grep -qx $key $1/$key || exit; done";
+    let after_a_kill = |sync: &str| {
+        let start = format!("s=sync; [ ! -e running ] || s={sync}; : > running; sync .");
+        let key = "key=$(date +%N | tr 0-9 a-j)";
+        let save = "echo $key > $key; $s $key .; echo $key saved";
+        checked(
+            check,
+            &format!("{start}; {key}; {save}; rm running; sync .; echo done"),
+        )
+    };
+    assert_has(
+        &test(&after_a_kill(":"), CHECK, 3).0,
+        &["is an acknowledgement"],
+    );
+    test(&after_a_kill(":"), &format!("{CHECK} --ack saved"), 1);
+    test(&after_a_kill("sync"), CHECK, 0);
+}
+
+#[test]
+fn a_loss_after_any_kill_is_no_pass() {
+    require!(recorder());
+    let check = "for key in $(cat $2); do grep -qx $key $1/$key || exit; done";
+    let recovering = |wipe: &str, end: &str| {
+        let save = "key=id$(date +%N); echo $key > $key; sync $key .; echo $key";
+        let start = format!("[ -e clean ] || {{ {wipe}; sync .; }}");
+        checked(
+            check,
+            &format!("{start}; {save}; echo 1 > index; sync index; {end}"),
+        )
+    };
+    let (mark, save) = (": > clean; sync .", "echo id0 > id0; sync id0 .; echo id0");
+    let (text, _) = test(&recovering("rm -f id*", mark), CHECK, 1);
+    assert_has(&text, &["in the run after a crash, "]);
+    // No kill has the lines of the clean exit and other files, so nothing proves a loss.
+    let (text, _) = test(
+        &recovering("rm -f id*", &format!("{mark}; {save}")),
+        &format!("{CHECK} --level 1"),
+        3,
+    );
+    assert_has(&text, &["but not one after a clean exit"]);
+    test(&recovering(":", mark), CHECK, 0);
+}
+
+#[test]
 fn a_check_that_knows_only_one_run_raises_no_alarm() {
     require!(recorder());
     // After a kill between a save and its line, the next run makes it two saves without a line.
     let at_most_one = "[ $(grep -c new $1/log) -le $(($(wc -l < $2) + 1)) ]";
     let program = format!("{REPLACE}; echo saved");
     let strict = checked(&format!("{COUNTS} && {at_most_one}"), &program);
-    assert_has(&test(&strict, CHECK, 0).0, &["it knows only one run"]);
+    assert_has(&test(&strict, CHECK, 0).0, &["!also rejects a second run"]);
+    let one_line = checked(
+        &format!("{COUNTS} && [ $(wc -l < $2) -le 1 ] && ! grep -zq 'new.new' $1/log"),
+        &program,
+    );
+    assert_has(&test(&one_line, CHECK, 0).0, &["also rejects a second run"]);
     // The leftover commits the save.
     let intent = "if [ -s pending ]; then echo new >> log; sync log; rm pending; sync .; fi";
     let intends = format!("{intent}; echo 1 > pending; sync pending .; {intent}; echo saved");
@@ -88,8 +139,7 @@ fn a_check_that_knows_only_one_run_raises_no_alarm() {
         0,
     );
     let tidies = format!("if [ -e t ]; then rm t; echo tidied; fi; {program}");
-    let (text, _) = test(&checked(COUNTS, &tidies), CHECK, 0);
-    assert_has(&text, &["!it knows only one run"]);
+    test(&checked(COUNTS, &tidies), CHECK, 0);
 }
 
 #[test]
@@ -100,7 +150,17 @@ fn a_next_run_without_a_verdict_is_in_the_report() {
         checked(COUNTS, &program)
     };
     let (text, _) = test(&once("exit 7"), CHECK, 0);
-    assert_has(&text, &["unsynced: the program fails on those files"]);
+    assert_has(
+        &text,
+        &["also fails when it is run again after a clean exit"],
+    );
+    let refuses = "if grep -q new log && ! [ -e clean ]; then echo unclean end >&2; exit 7; fi";
+    let marks = checked(
+        COUNTS,
+        &format!("{refuses}; {REPLACE}; echo saved; : > clean; sync ."),
+    );
+    assert_has(&test(&marks, CHECK, 3).0, &["but not after a clean exit"]);
+    test(&marks, &format!("{CHECK} --known 'unclean end'"), 0);
     let hangs = once("exec tail -f /dev/null");
     let (text, _) = test(&hangs, &format!("{CHECK} --check-limit 3s"), 3);
     assert_has(&text, &["the next run does not end in time"]);

@@ -8,7 +8,7 @@ use super::store::{Ack, Role, StopKind};
 use super::under_test::{StoreUnderTest, lock};
 use super::{Failure, coverage};
 use crate::disk::spoil::{Spoiled, saves_only_names};
-use crate::disk::unverified::{Save, changed_paths, ignored_kind, saves_of_each_kind};
+use crate::disk::unverified::{Save, ignored_kind, saves_of_each_kind};
 use crate::disk::{OpKind, OpOutcome, OpRecord, SimFs};
 use crate::explore::point::CrashKind;
 use crate::explore::search::Counts;
@@ -198,11 +198,12 @@ fn require_each_kind(
     };
     let saves = Vec::from_iter(probed.iter().map(|&index| {
         let disk = at_ack(&acks[index]);
-        Save {
-            text: &acks[index].text,
-            paths: changed_paths(&before(index).entries(), &disk.entries()),
+        Save::new(
+            &acks[index].text,
+            &before(index).entries(),
+            &disk.entries(),
             disk,
-        }
+        )
     }));
     let Ok(ignored) = ignored_kind(&saves, |save, files| {
         let index = probed[save];

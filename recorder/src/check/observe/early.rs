@@ -26,7 +26,7 @@ pub fn idle_lines(observer: &Observer<'_>) -> usize {
     pairs.filter(is_idle).count()
 }
 
-/// The first line of a kind that has files of its own, and never adds to the observer's output.
+/// The first line of a kind that changes files, and never changes the observer's output.
 pub fn unshown_kind<'a>(
     observer: &Observer<'a>,
     executor: &Executor<'_>,
@@ -34,10 +34,10 @@ pub fn unshown_kind<'a>(
     let marks = &observer.marks;
     let lines = Vec::from_iter(observer.recording.printed());
     let probed = saves_of_each_kind(&lines);
-    let saves = Vec::from_iter(probed.iter().map(|&line| Save {
-        text: lines[line],
-        paths: changed_between(&marks[line..]),
-        disk: marks[line + 1].disk.fork(),
+    let saves = Vec::from_iter(probed.iter().map(|&line| {
+        let [before, after] =
+            [line, line + 1].map(|mark| tmpdir::visible_entries(&marks[mark].disk));
+        Save::new(lines[line], &before, &after, marks[line + 1].disk.fork())
     }));
     let ignored = ignored_kind(&saves, |save, files| match files {
         None => Ok(adds_data(observer, probed[save]) == Some(false)),

@@ -1,0 +1,120 @@
+//! Gives a written check the acknowledgements of a killed run and of the run after it.
+
+use std::collections::BTreeSet;
+
+use afterimage_disk::explain::{self, CheckError, CheckRequest, Progress, StateChecker};
+
+use super::rerun::executor_of;
+use crate::capture::acks::AckTexts;
+use crate::check::{Acks, Cache, Checker, NextRun, first_word};
+use crate::recording::{Op, Recording};
+
+/// The next run's lines, as indexes among those of both runs. A recovery may print lines of its own, which the
+/// check does not know.
+#[derive(Default)]
+pub(super) struct LaterLines {
+    pub acknowledgements: Vec<usize>,
+    /// These follow a write, but begin like no line of the first run: with a new key, or as a recovery's line.
+    pub unclear: Vec<usize>,
+}
+
+impl LaterLines {
+    pub fn of(recording: &Recording, run: &NextRun) -> Self {
+        let kinds = BTreeSet::from_iter(recording.printed().map(first_word));
+        let is_known = |line: &str| kinds.contains(first_word(line));
+        let printed = || {
+            run.recording
+                .printed()
+                .enumerate()
+                .skip(run.earlier_lines())
+        };
+        // Each line may begin with a new key.
+        let takes_all =
+            AckTexts::of(recording).are_given() || !printed().any(|(_, line)| is_known(line));
+        let events = &run.recording.events[run.earlier_events..];
+        let saves = events.split_inclusive(|event| event.op.is_print());
+        let mut lines = LaterLines::default();
+        for ((index, line), save) in printed().zip(saves) {
+            if takes_all || is_known(line) {
+                lines.acknowledgements.push(index);
+            } else if save.iter().any(|event| adds_data(&event.op)) {
+                lines.unclear.push(index);
+            }
+        }
+        lines
+    }
+}
+
+fn adds_data(op: &Op) -> bool {
+    op.page().is_some()
+        || matches!(
+            op,
+            Op::Write { .. }
+                | Op::Create { .. }
+                | Op::CreateDir { .. }
+                | Op::Rename { .. }
+                | Op::Link { .. }
+                | Op::Symlink { .. }
+        )
+}
+
+pub(super) struct LaterCheck<'a, 'c> {
+    first: &'a Checker<'c>,
+    earlier_lines: usize,
+    /// The kill has prevented a line of the first run.
+    has_interrupted_line: bool,
+    /// The next run's acknowledgements, and their indexes among the lines of both runs.
+    lines: Vec<Vec<u8>>,
+    indexes: Vec<usize>,
+}
+
+impl<'a, 'c> LaterCheck<'a, 'c> {
+    pub fn new(
+        first: &'a Checker<'c>,
+        recording: &Recording,
+        run: &NextRun,
+        indexes: Vec<usize>,
+    ) -> Self {
+        let all = run.recording.printed_bytes().into_iter().enumerate();
+        let taken = all.filter(|(index, _)| indexes.binary_search(index).is_ok());
+        LaterCheck {
+            first,
+            earlier_lines: run.earlier_lines(),
+            has_interrupted_line: run.earlier_lines() < recording.printed().count(),
+            lines: taken.map(|(_, bytes)| bytes).collect(),
+            indexes,
+        }
+    }
+}
+
+impl StateChecker for LaterCheck<'_, '_> {
+    fn check(&self, request: &CheckRequest<'_>) -> Result<explain::Verdict, CheckError> {
+        let executor = executor_of(self.first);
+        let verdict = self.first.with_integrity(request.acknowledged, |count| {
+            let first = count.min(self.earlier_lines);
+            let later = &self.lines[..count - first];
+            let with =
+                |first| executor.observe(request.disk, Acks { first, later }, Cache::of(request));
+            let verdict = with(first)?.verdict;
+            // The interrupted save may have happened, and a check may permit only one save without a line.
+            let may_have_happened = self.has_interrupted_line && first == self.earlier_lines;
+            if verdict.is_err() && may_have_happened && with(first + 1)?.verdict.is_ok() {
+                return Ok(Ok(()));
+            }
+            Ok(verdict)
+        });
+        Ok(self.first.conclude(request.disk, verdict)?)
+    }
+
+    fn acknowledged(&self, _events: usize, printed: usize) -> usize {
+        printed.min(self.earlier_lines) + self.indexes.partition_point(|index| *index < printed)
+    }
+
+    fn may_reject_initial_files(&self) -> bool {
+        true
+    }
+
+    fn go_on(&self, _progress: &Progress) -> bool {
+        self.first.budget.has_time()
+    }
+}
