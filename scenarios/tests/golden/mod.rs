@@ -2,7 +2,7 @@
 //! keep opening, and each report must keep its fields. Never change them to make a test pass.
 #![allow(clippy::disallowed_methods, reason = "a test's own files are real")]
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -35,10 +35,33 @@ const MAPS: [&str; 10] = [
     "warnings",
     "watermarks",
 ];
-/// Fields whose values scripts compare with a fixed word. Other texts may be reworded.
-const KEYWORDS: &str = "action by call comparison effect f format header invariant isolation kind \
-                        model mutant name outcome ph positions profile relation role scenario \
-                        state type verdict";
+/// Fields whose values scripts compare with a fixed word, sorted. Other texts may be reworded.
+const KEYWORDS: [&str; 24] = [
+    "action",
+    "by",
+    "call",
+    "comparison",
+    "effect",
+    "f",
+    "format",
+    "header",
+    "invariant",
+    "isolation",
+    "kind",
+    "model",
+    "mutant",
+    "name",
+    "outcome",
+    "ph",
+    "positions",
+    "profile",
+    "relation",
+    "role",
+    "scenario",
+    "state",
+    "type",
+    "verdict",
+];
 
 fn golden(name: &str) -> PathBuf {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
@@ -80,7 +103,7 @@ fn add_facts(path: &str, value: &Value, compare: Compare, facts: &mut BTreeSet<S
     let field = path.rsplit('.').next().unwrap_or_default();
     let is_exact = compare == Compare::Values;
     // The names of Perfetto's events are text for people.
-    let is_keyword = KEYWORDS.split(' ').any(|word| word == field) && path != ".traceEvents[].name";
+    let is_keyword = KEYWORDS.binary_search(&field).is_ok() && path != ".traceEvents[].name";
     facts.insert(path.to_owned());
     let what = match value {
         Value::Null => return,
@@ -135,12 +158,20 @@ fn check_cases_since(
     let all = read(&golden("cases.txt"));
     let heading = |set: &str| all.find(&format!("\n[{set}]\n")).expect("its heading");
     let mut events = EventFacts::default();
+    let mut written = Written::new();
     let sets = SETS.into_iter().enumerate();
     for (position, set) in sets.skip_while(|(_, set)| *set != first_set) {
         let start = (position >= FULL_SETS).then(|| heading(set));
         let end = SETS.get(position + 1).map(|next| heading(next));
         let cases = &all[start.unwrap_or(0)..end.unwrap_or(all.len())];
-        check_set(&new_shell(), set, cases, &is_selected, &mut events);
+        check_set(
+            &new_shell(),
+            set,
+            cases,
+            &is_selected,
+            &mut events,
+            &mut written,
+        );
     }
     let lost: Vec<_> = events.released.difference(&events.now).collect();
     assert!(lost.is_empty(), "no longer in the events: {lost:#?}");
@@ -154,12 +185,16 @@ struct EventFacts {
     now: BTreeSet<String>,
 }
 
+/// For each case that has run, the facts of the files that it has written, by their names.
+type Written = BTreeMap<String, BTreeMap<String, BTreeSet<String>>>;
+
 fn check_set(
     shell: &Shell,
     set: &str,
     cases: &str,
     is_selected: impl Fn(&str) -> bool,
     events: &mut EventFacts,
+    written: &mut Written,
 ) {
     let sources = [golden("inputs"), golden(set).join(".")];
     output_of(
@@ -186,15 +221,26 @@ fn check_set(
             check_plans_without_repair(shell);
             continue;
         }
-        shell.text(line, status.parse().expect("a status"));
         // `merge` reads released reports, and must lose nothing of them.
         let compare = match command {
             "merge" => Compare::Values,
             _ => Compare::Fields,
         };
-        for name in line.split(' ').filter_map(|word| word.strip_prefix("out/")) {
-            let mut released = facts(&golden(set).join("reports").join(name), compare);
-            let now = facts(&shell.path("out").join(name), compare);
+        // A case that reads no file of its set would do the same for each set.
+        let is_of_set = |word: &str| golden(set).join(word).exists();
+        if line.split(' ').any(is_of_set) || !written.contains_key(case) {
+            shell.text(line, status.parse().expect("a status"));
+            let names = line.split(' ').filter_map(|word| word.strip_prefix("out/"));
+            let of_file = |name: &str| {
+                (
+                    name.to_owned(),
+                    facts(&shell.path("out").join(name), compare),
+                )
+            };
+            written.insert(case.to_owned(), names.map(of_file).collect());
+        }
+        for (name, now) in written[case].clone() {
+            let mut released = facts(&golden(set).join("reports").join(&name), compare);
             if name.starts_with("events") {
                 events.released.extend(released);
                 events.now.extend(now);
