@@ -138,3 +138,17 @@ pub fn use_of(target: &str, volume: &Value) -> VolumeUse {
         _ => VolumeUse::LeftOut("its type is not simulated"),
     }
 }
+
+#[test]
+fn a_path_is_relative_unless_it_shares_only_the_root() {
+    for (path, dir, expected) in [
+        ("/a/b/c", "/a/b", "c"),
+        ("/a/b/", "/a/b", "."),
+        ("/a/x/../c", "/a/./b", "../c"),
+        ("/a", "/a/b/c", "../.."),
+        ("/x/c", "/a/b", "/x/c"),
+        ("/../x", "/", "/x"),
+    ] {
+        assert_eq!(relative(Path::new(path), Path::new(dir)), expected);
+    }
+}

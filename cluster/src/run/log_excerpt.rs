@@ -44,7 +44,7 @@ pub(super) fn is_frame(line: &str) -> bool {
         || ["(0x", "({0x", "(...)"].iter().any(|it| line.contains(it))
 }
 
-/// Knows more formats than [`is_frame`], on which the released signatures of failures depend.
+/// Knows more formats than [`is_frame`], on which the signatures that users keep depend.
 fn is_any_frame(line: &str) -> bool {
     let is_numbered = |prefix: &&str| {
         let rest = line.strip_prefix(prefix);

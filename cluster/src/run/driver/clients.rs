@@ -45,7 +45,7 @@ impl ProgramRun {
                 }
             }
             Some(AdapterTask::Replace { wait_us }) => {
-                self.replace_adapter(id, "no answer in time", wait_us)
+                self.replace_adapter(id, "no answer in time", wait_us);
             }
             None => {}
         }
@@ -97,7 +97,7 @@ impl ProgramRun {
             match self.adapters_mut().take_answer(id, line) {
                 Ok(completed) => self.complete_request(id, completed),
                 Err(why) => {
-                    self.reject_client(id, &format!("{role} has given a bad answer {why}: {line}"))
+                    self.reject_client(id, &format!("{role} has given a bad answer {why}: {line}"));
                 }
             }
         } else if self.cluster.model.is_none() {

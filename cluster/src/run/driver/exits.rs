@@ -126,7 +126,7 @@ impl ProgramRun {
                 self.world.boot_in(id, wait_us);
             }
             SupportExit::Lost => {
-                self.give_up(&format!("the helper {role} has ended ({status})"), &[id])
+                self.give_up(&format!("the helper {role} has ended ({status})"), &[id]);
             }
         }
     }

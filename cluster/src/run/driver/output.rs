@@ -155,7 +155,7 @@ impl ProgramRun {
             return self.trace_log(probe, "log", || excerpt(line, PROBE_CHARS_MAX));
         };
         if !self.world.machine(leader).status.leader && !self.world.machine(leader).is_down() {
-            for machine in self.world.machines.iter_mut() {
+            for machine in &mut self.world.machines {
                 machine.status.leader = machine.id == leader;
             }
             self.trace_log(leader, "leads", || "according to the probe".to_owned());

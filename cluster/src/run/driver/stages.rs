@@ -168,7 +168,7 @@ impl ProgramRun {
         match (self.recovery.review(signs, since_us, now_us), last_reader) {
             // The reason for a lack of service may be that data is lost, so the last reads get one attempt.
             (Some(RecoveryEnd::Served | RecoveryEnd::Unserved), Some(reader)) => {
-                self.begin_last_reads(reader)
+                self.begin_last_reads(reader);
             }
             (Some(RecoveryEnd::Served), None) => self.stage = Stage::Ending,
             (Some(RecoveryEnd::Unserved), None) => self.does_not_serve(),
