@@ -103,8 +103,6 @@ pub mod __private {
     ))]
     pub use crate::real_io::calls::{CopyGuard, Entrance};
     pub use crate::real_io::{RealIoGuard, without_real_changes};
-    pub use crate::recording::backed::verify_bytes;
-    pub use crate::recording::details::remove_prints;
     pub use crate::recording::logs::{appends, torn_logs};
     pub use crate::recording::names::LOCKED;
     pub use crate::recording::origin::Origin;

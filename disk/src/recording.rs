@@ -9,9 +9,9 @@
 //! A printed line is a *promise*: after a later crash, the user's check may expect it to hold.
 //! `Player` replays a recording on a simulated disk, where `explain` searches for missing syncs.
 
-pub(crate) mod backed;
 mod bounds;
-pub(crate) mod details;
+mod bytes;
+mod details;
 mod disks;
 mod file;
 pub(crate) mod logs;
@@ -37,8 +37,7 @@ use file::Hashed;
 #[doc(hidden)]
 pub use crate::data_file::DataFile;
 pub use crate::disk::Allocate;
-#[doc(hidden)]
-pub use backed::{BackedRecording, RESIDENT_MAX};
+pub use bytes::{RESIDENT_MAX, Spilled};
 pub use details::Detail;
 pub use disks::{DiskError, Disks};
 #[doc(hidden)]
@@ -64,8 +63,15 @@ pub struct Recording {
     /// A directory comes before what is in it.
     pub before: Vec<Existing>,
     pub events: Vec<Event>,
-    /// All written bytes, to which events refer by ranges, and after them the [`Detail`]s.
+    /// In the order of their events, to which they refer by position.
+    pub details: Vec<Detail>,
+    /// The first of the written bytes, if the recording is large.
+    pub spilled: Option<Spilled>,
+    /// The other written bytes. Read the bytes of an event with [`Recording::bytes`].
     pub data: Vec<u8>,
+    /// Whether it is played with ext4's `auto_da_alloc`, if the profile has that rule. Crash IDs
+    /// depend on this. A recording with details must have it, or it can't be saved.
+    pub auto_da_alloc: bool,
     /// Where in the source an event came from: the innermost frame first.
     pub stacks: Vec<Vec<Frame>>,
     /// The owners of files that do not belong to the recorder's own user and group, by each path
@@ -120,7 +126,7 @@ pub enum Node {
     File {
         file: FileId,
         len: u64,
-        /// The bytes that are not zeros: offsets in the file, and ranges of [`Recording::data`].
+        /// The bytes that are not zeros: offsets in the file, and ranges for [`Recording::bytes`].
         extents: Vec<(u64, Range<usize>)>,
     },
     Symlink {
@@ -206,7 +212,7 @@ pub enum Op {
     RemoveDir {
         path: String,
     },
-    /// `data`: a range of [`Recording::data`].
+    /// `data`: a range for [`Recording::bytes`].
     Write {
         file: FileId,
         offset: u64,
@@ -399,21 +405,19 @@ impl Op {
 impl Recording {
     /// The recording, cut off after this many events.
     pub fn until(&self, events: usize) -> Recording {
-        let mut begun = Recording {
+        Recording {
             command: self.command.clone(),
             before: self.before.clone(),
             events: self.events[..events].to_vec(),
-            data: self.written().to_vec(),
+            details: self.details_until(events).to_vec(),
+            spilled: self.spilled.clone(),
+            data: self.data.clone(),
+            auto_da_alloc: self.auto_da_alloc,
             stacks: self.stacks.clone(),
             owners: self.owners.clone(),
             notes: BTreeMap::new(),
             end: End::Stopped,
-        };
-        if self.detail_lines().is_some() {
-            let details = self.details().take_while(|detail| detail.at() <= events);
-            begun.set_details(&details.collect::<Vec<_>>());
         }
-        begun
     }
 
     /// Whether this records a store in the same process, not a separate program. Such a store makes
@@ -438,18 +442,17 @@ impl Recording {
     /// A hash of what was done to which files. When, by whom, and where in the source it was done
     /// does not count.
     pub fn fingerprint(&self) -> u64 {
-        let whole = self.whole().expect("the recording has its bytes");
         let mut hashed = Hashed::new(std::io::sink());
         let hasher = &mut hashed.hasher;
-        hasher.update(format!("{:?}", whole.before()).as_bytes());
+        hasher.update(format!("{:?}", self.before).as_bytes());
         for event in &self.events {
-            hasher.update(format!("{:?}", whole.op(&event.op)).as_bytes());
+            hasher.update(format!("{:?}", event.op).as_bytes());
         }
         // Only the scratch file can fail, and then so does each search or save of the recording.
-        let _ = whole.copy_to(&mut hashed);
+        let _ = self.copy_bytes_to(&mut hashed);
         let hasher = &mut hashed.hasher;
-        for detail in self.details().filter(|detail| !detail.is_stat()) {
-            hasher.update(&serde_json::to_vec(&detail).expect("a detail is plain data"));
+        for detail in self.details.iter().filter(|detail| !detail.is_stat()) {
+            hasher.update(&serde_json::to_vec(detail).expect("a detail is plain data"));
         }
         hasher.digest()
     }

@@ -419,6 +419,9 @@ fn each_without_a_sync(whole: &Recording) -> impl Iterator<Item = (usize, Record
     syncs.map(|at| {
         let mut recording = whole.clone();
         recording.events.remove(at);
+        // Details refer to events by position, and ext4's rule would hide some missing syncs.
+        recording.details.clear();
+        recording.auto_da_alloc = false;
         (at, recording)
     })
 }

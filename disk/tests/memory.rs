@@ -7,7 +7,7 @@ use std::sync::Arc;
 use afterimage_disk::disk::{Kind, Profile, SimFs};
 use afterimage_disk::explain::{Crash, CrashState};
 use afterimage_disk::recording::{
-    Allocate, BackedRecording, DataFile, Existing, FileId, Node, Op, Recording, finished,
+    Allocate, DataFile, Existing, FileId, Node, Op, Recording, Spilled, finished,
 };
 use proptest::prelude::*;
 
@@ -23,14 +23,14 @@ fn noise(seed: u64, len: usize) -> Vec<u8> {
     bytes
 }
 
-fn backed(whole: &Recording, memory_max: u64) -> BackedRecording {
+fn backed(whole: &Recording, memory_max: u64) -> Recording {
     let file = DataFile::new(tempfile::tempfile().unwrap());
-    file.append(whole.written()).unwrap();
-    let mut recording = whole.clone();
-    let details = recording.take_details();
-    recording.data.clear();
-    recording.set_details(&details);
-    BackedRecording::new(recording, Arc::new(file), memory_max)
+    file.append(&whole.data).unwrap();
+    Recording {
+        spilled: Some(Spilled::new(Arc::new(file), memory_max)),
+        data: Vec::new(),
+        ..whole.clone()
+    }
 }
 
 /// With the file `old`, which has these extents.
@@ -121,26 +121,24 @@ fn where_the_bytes_are_shows_in_no_file_and_no_fingerprint() {
     let mut script = with_old_file(&[(0, 3000)]);
     let mut whole = script.write("new", 7, b"first").on(&[]).unwrap();
     let mut backed = backed(&whole, u64::MAX);
-    assert!(backed.written().len() < 100);
+    assert!(backed.data.is_empty());
     // As the recording of a recovery is appended.
-    for recording in [&mut whole, &mut *backed] {
-        let (details, mut event) = (recording.take_details(), recording.events[1].clone());
+    for recording in [&mut whole, &mut backed] {
+        let mut event = recording.events[1].clone();
         let Op::Write { data, .. } = &mut event.op else {
             panic!("{event:?}")
         };
-        *data = recording.data.len()..recording.data.len() + 4;
-        recording.data.extend(b"more");
+        *data = recording.push_bytes(b"more");
         recording.events.push(event);
-        recording.set_details(&details);
     }
     assert_eq!(backed.fingerprint(), whole.fingerprint());
     let file = tempfile::NamedTempFile::new().unwrap();
     backed.save(file.path()).unwrap();
     assert_eq!(Recording::load(file.path()).unwrap(), whole);
     let copy = backed.clone();
-    assert_eq!(backed.into_whole().unwrap(), whole);
-    let error = finished(&copy, Profile::XFS).unwrap_err();
-    assert!(error.to_string().contains("is gone"), "{error}");
+    assert_eq!(backed.into_memory().unwrap(), whole);
+    let on_disk = |recording| seen(&finished(recording, Profile::XFS).unwrap());
+    assert!(on_disk(&copy) == on_disk(&whole));
 }
 
 #[test]

@@ -90,7 +90,8 @@ impl Script {
 
     pub fn on(&self, disks: &[&str]) -> Result<Recording, String> {
         let mut recording = self.recording.clone();
-        recording.set_details(&self.details);
+        recording.details.clone_from(&self.details);
+        recording.auto_da_alloc = true;
         let set = Disks::new(disks).and_then(|disks| recording.set_disks(&disks));
         set.map(|()| recording).map_err(|error| error.to_string())
     }

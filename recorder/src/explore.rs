@@ -28,37 +28,9 @@ use crate::temp_files::unknown_files;
 /// At most this many *sound* states (which passed the check) are kept for a second crash.
 const SOUND_MAX: usize = 10_000;
 
-/// [`search`], without the report.
-pub fn explore(
-    recording: &Recording,
-    explore: &Explore,
-    watch: &(dyn Fn(&Progress) -> bool + Sync),
-) -> Result<Found, Trouble> {
-    search(recording, explore, watch).map(|result| result.found)
-}
-
-/// Cuts the power everywhere in a recording. `watch` is called with the progress, and returns
-/// whether to go on.
+/// Cuts the power everywhere in a recording, from where an `earlier` search with this check was
+/// stopped. `watch` is called with the progress, and returns whether to go on.
 pub fn search<'a>(
-    recording: &'a Recording,
-    explore: &Explore,
-    watch: &(dyn Fn(&Progress) -> bool + Sync),
-) -> Result<TestResult<'a>, Trouble> {
-    search_with(recording, explore, &Checking::default(), watch)
-}
-
-/// [`search`], with more settings of the checks.
-pub fn search_with<'a>(
-    recording: &'a Recording,
-    explore: &Explore,
-    checking: &Checking,
-    watch: &(dyn Fn(&Progress) -> bool + Sync),
-) -> Result<TestResult<'a>, Trouble> {
-    search_from(recording, explore, checking, &Resume::default(), watch)
-}
-
-/// [`search_with`], from where an `earlier` search of this recording with this check was stopped.
-pub fn search_from<'a>(
     recording: &'a Recording,
     explore: &Explore,
     checking: &Checking,

@@ -27,7 +27,6 @@ mod target;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use afterimage_disk::__private::verify_bytes;
 use afterimage_disk::explain::Progress;
 
 use crate::check::{Budget, Checking, Explore, Trouble};
@@ -128,7 +127,7 @@ impl<'a> FaultSearch<'a> {
         let sandbox = sandbox.map_err(Trouble::Sandbox)?;
         let mut launcher = Launcher::new(self, &recorder, sandbox, &budget, stop);
         let ended = self.try_all(result, &mut launcher, &budget, &mut tally, on_progress);
-        verify_bytes(result.recording).map_err(Trouble::Play)?;
+        result.recording.verify_bytes().map_err(Trouble::Play)?;
         recorder.close().map_err(RecordError::Io)?;
         let (all, missed) = (tally.report.targets, tally.not_reached);
         let untried = all - tally.report.tried - missed;

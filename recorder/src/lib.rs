@@ -60,7 +60,7 @@ pub use error::TestError;
 #[doc(hidden)]
 pub use error::succeeded;
 #[doc(hidden)]
-pub use explore::{explore, search, search_from, search_with};
+pub use explore::search;
 #[doc(hidden)]
 pub use faults::FaultSearch;
 pub use faults::Faults;
@@ -77,12 +77,12 @@ pub use report::{
     TestReport, cause,
 };
 #[doc(hidden)]
-pub use report::{Found, ProgramReport, TestResult, set_aside, size, sound_headline};
+pub use report::{Found, TestResult, set_aside, size};
 #[doc(hidden)]
 pub use resume::Resume;
 pub use run::{Backend, RecordError};
 #[doc(hidden)]
-pub use run::{Program, Recorder, Run, RunOptions, Session, name_of, record, record_backed};
+pub use run::{Program, Recorder, Run, RunOptions, Session, name_of, record};
 pub use sandbox::{Refusal, SandboxError};
 #[doc(hidden)]
 pub use supervisor::kill_checks_and_exit;

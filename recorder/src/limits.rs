@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use afterimage_disk::numbers::bytes_in_words;
 
 use crate::omission::Omission;
-use crate::recording::{BackedRecording, ReadError, Recording};
+use crate::recording::{ReadError, Recording};
 use crate::{lock, sys};
 
 /// A search asks before each state, which is more often than reading `/proc` is worth.
@@ -46,9 +46,8 @@ impl Default for Limits {
 
 impl Limits {
     /// Loads a recording. The bytes of a large one go to a scratch file.
-    #[doc(hidden)]
-    pub fn load(&self, path: &Path) -> Result<BackedRecording, ReadError> {
-        BackedRecording::load(path, self.memory, |bytes| {
+    pub fn load(&self, path: &Path) -> Result<ReadError> {
+        Recording::load_spilling(path, self.memory, |bytes| {
             self.allow_data(bytes).and_then(|()| scratch_file())
         })
     }

@@ -2,13 +2,12 @@
 //! report, `merge` and [`Test`](crate::Test) all take their verdict from a [`TestReport`].
 //!
 //! `cause`, `later_saves` and `faults` have its findings, which `findings` lists. `summary` says what was tested, and `text`
-//! renders both. `program` is the same text for callers that have only a [`Found`].
+//! renders both.
 
 pub mod cause;
 mod faults;
 pub(crate) mod findings;
 mod later_saves;
-mod program;
 mod summary;
 pub(crate) mod text;
 
@@ -30,7 +29,6 @@ use cause::{Cause, with_fixes};
 pub(crate) use faults::Change;
 pub use faults::{FaultFinding, FaultReport};
 pub use later_saves::{LaterSaveFinding, LaterSaveReport, LaterSaveStart};
-pub use program::{ProgramReport, sound_headline};
 pub use summary::{set_aside, size};
 
 /// What a search found, and what it covered. Serialized, it is the JSON report of

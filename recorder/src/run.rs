@@ -18,7 +18,7 @@ use std::sync::atomic::AtomicBool;
 
 use crate::capture::tree::TreeError;
 use crate::mount::MountError;
-use crate::recording::{BackedRecording, End, Recording};
+use crate::recording::{End, Recording};
 use crate::sandbox::{Refusal, SandboxError, SandboxOptions};
 use crate::tmpdir;
 use input::InputMark;
@@ -56,12 +56,9 @@ pub enum RecordError {
 ///
 /// A program that renames a file from or to `$TMPDIR` is run again in a sandbox, with a `$TMPDIR` on the
 /// recorded disk.
+///
+/// If the program has limits and writes much, the bytes stay in a scratch file.
 pub fn record(program: &Program, stop: &AtomicBool) -> Result<Recording, RecordError> {
-    Ok(record_backed(program, stop)?.into_whole()?)
-}
-
-/// Like [`record`]. If the program has limits and writes much, the bytes stay in a scratch file.
-pub fn record_backed(program: &Program, stop: &AtomicBool) -> Result<BackedRecording, RecordError> {
     // What the recorded run leaves is the test's own.
     afterimage_syscalls::contacts::note_foreign_objects();
     let input = InputMark::new();
@@ -96,15 +93,15 @@ fn record_once(
     recorder: Recorder,
     program: &Program,
     stop: &AtomicBool,
-) -> Result<(BackedRecording, bool), RecordError> {
+) -> Result<(Recording, bool), RecordError> {
     let Some(mut session) = recorder.prepare(program, stop)? else {
-        return Ok((Recording::default().into(), false));
+        return Ok((Recording::default(), false));
     };
     let terminal = terminal::watch(program, |program, options| {
         session.run(program, options, stop).map(drop)
     })?;
     let (refusal, needs_tmpdir) = (session.refusal(), session.needs_tmpdir(program)?);
-    let mut recording = session.finish_backed()?;
+    let mut recording = session.finish()?;
     if let Some(note) = terminal.filter(|_| !is_testable(&recording)) {
         recording.notes.insert(note.to_string(), /* count */ 1);
     }

@@ -198,18 +198,18 @@ fn trouble(error: RecordError) -> Trouble {
 
 /// Appends the command's events to the recording, and shifts their data ranges to match.
 fn append(recording: &mut Recording, changes: Changes, new_details: Vec<Detail>) {
-    let mut details = recording.take_details();
     let events = recording.events.len();
-    details.extend(new_details.into_iter().map(|detail| detail.after(events)));
-    let before = recording.data.len();
-    recording.data.extend_from_slice(&changes.data);
+    recording
+        .details
+        .extend(new_details.into_iter().map(|detail| detail.after(events)));
+    let before = recording.push_bytes(&changes.data).start;
     for mut event in changes.events {
         if let Op::Write { data, .. } = &mut event.op {
             *data = data.start + before..data.end + before;
         }
         recording.events.push(event);
     }
-    recording.set_details(&details);
+    recording.auto_da_alloc = true;
 }
 
 /// Converts a disk to the initial files of a recording, and the buffer that their extents point

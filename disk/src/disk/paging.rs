@@ -149,7 +149,7 @@ impl State {
 }
 
 impl SimFs {
-    /// Fails once the scratch file of a [`BackedRecording`](crate::recording::BackedRecording) that
+    /// Fails once the scratch file of a [`Recording`](crate::recording::Recording) that
     /// this disk was played from could not be read. So does each read of a file on the disk.
     pub fn verify_bytes(&self) -> io::Result<()> {
         self.disk.state().verify_bytes()
@@ -241,7 +241,7 @@ impl SimFs {
 mod tests {
     use super::*;
     use crate::disk::Profile;
-    use crate::recording::{BackedRecording, By, Event, FileId, Op, Recording, finished};
+    use crate::recording::{By, Event, FileId, Op, Recording, Spilled, finished};
 
     #[test]
     fn a_replay_keeps_little_in_memory_and_stores_no_byte_twice() {
@@ -277,7 +277,7 @@ mod tests {
             ..Recording::default()
         };
         recording.limit_unsynced(100_000);
-        let recording = BackedRecording::new(recording, data.clone(), u64::MAX);
+        recording.spilled = Some(Spilled::new(data.clone(), u64::MAX));
 
         let disk = finished(&recording, Profile::EXT4_ORDERED).unwrap();
         let state = disk.disk.state();

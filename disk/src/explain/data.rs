@@ -16,7 +16,6 @@ use super::finding::Finding;
 use super::teller::Teller;
 use super::text::Report;
 use super::timeline::ReplayedDisk;
-use crate::recording::backed::verify_bytes;
 use crate::recording::{Op, named, short};
 
 impl Report<'_> {
@@ -32,7 +31,7 @@ impl Report<'_> {
         let events = Vec::from_iter(kinds.map(|(index, kind)| event(&teller, index, kind)));
         let findings = self.findings.iter().map(|found| finding(&teller, found));
         let findings = findings.collect::<io::Result<Vec<Value>>>()?;
-        verify_bytes(self.recording)?;
+        self.recording.verify_bytes()?;
         Ok(json!({
             "events": events,
             "stacks": self.recording.stacks,

@@ -17,7 +17,6 @@ use super::workers::Workers;
 use super::{CrashChecker, Explained, Options};
 use crate::disk::Profile;
 use crate::recording::Recording;
-use crate::recording::backed::verify_bytes;
 
 /// All that a search has to say.
 #[derive(Debug)]
@@ -70,7 +69,7 @@ pub fn resume_search(
     let (mut outcome, error) = Workers::run(checker, options.jobs, |workers| {
         outcome_of(recording, &options, Verdicts::new(workers, earlier))
     });
-    let unread = verify_bytes(recording).err().map(SearchError::Play);
+    let unread = recording.verify_bytes().err().map(SearchError::Play);
     outcome.error = unread.or(outcome.error).or(error.map(SearchError::Check));
     if outcome.error.is_some() {
         outcome

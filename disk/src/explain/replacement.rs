@@ -27,9 +27,9 @@ pub(super) fn replaced(original: &Recording, rewrites: &Rewrites, end: usize) ->
         deferred: BTreeMap::new(),
     };
     let mut recording = original.until(0);
-    let has_details = recording.written().len() < recording.data.len();
-    let (mut details, mut origins) = (recording.take_details(), Vec::new());
-    let mut later = original.details().skip(details.len()).peekable();
+    let mut origins = Vec::new();
+    let later = &original.details[recording.details.len()..];
+    let mut later = later.iter().cloned().peekable();
     for (at, event) in original.events[..end].iter().enumerate() {
         let rewrite = rewrites.with_event(at);
         let (mut ops, own) = editor.edit(at, event.op.clone(), rewrite);
@@ -40,7 +40,7 @@ pub(super) fn replaced(original: &Recording, rewrites: &Rewrites, end: usize) ->
                 _ => (),
             }
             *detail.at_mut() = origins.len() + ops.len() + 1;
-            details.extend(own.is_some().then_some(detail));
+            recording.details.extend(own.is_some().then_some(detail));
         }
         ops.extend(own);
         editor.entries.follow(&event.op);
@@ -53,9 +53,6 @@ pub(super) fn replaced(original: &Recording, rewrites: &Rewrites, end: usize) ->
             ..event.clone()
         });
         recording.events.extend(events);
-    }
-    if has_details {
-        recording.set_details(&details);
     }
     Replaced { recording, origins }
 }

@@ -3,10 +3,8 @@
 
 use std::io;
 use std::ops::Range;
-use std::sync::Arc;
 
-use super::backed::{Store, stored};
-use super::{Allocate, Detail, Op, Recording};
+use super::{Allocate, Detail, Op, Recording, Spilled};
 use crate::disk::{PagedIn, SimFs};
 use crate::numbers::bytes_in_words;
 
@@ -16,7 +14,7 @@ const PAGE_OUT_STEP: u64 = 1 << 20;
 const MEMORY_PER_BYTE: u64 = 2;
 
 pub(super) struct Bounds {
-    store: Option<Arc<Store>>,
+    spilled: Option<Spilled>,
     paged_in: PagedIn,
     since_page_out: u64,
     unsynced_max: Option<u64>,
@@ -26,9 +24,9 @@ pub(super) struct Bounds {
 impl Recording {
     /// See [`Detail::WriteBack`].
     pub fn unsynced_max(&self) -> Option<u64> {
-        let mut initial = self.details().take_while(|detail| detail.at() == 0);
+        let mut initial = self.details_until(0).iter();
         initial.find_map(|detail| match detail {
-            Detail::WriteBack { bytes, .. } => Some(bytes),
+            Detail::WriteBack { bytes, .. } => Some(*bytes),
             _ => None,
         })
     }
@@ -41,25 +39,26 @@ impl Recording {
             _ => 0,
         });
         if lens.sum::<u64>() > bytes || self.unsynced_max().is_some() {
-            self.add_initial_detail(&Detail::WriteBack { at: 0, bytes });
+            self.details.insert(0, Detail::WriteBack { at: 0, bytes });
+            self.auto_da_alloc = true;
         }
     }
 }
 
 impl Bounds {
-    pub fn of(recording: &Recording) -> io::Result<Self> {
-        Ok(Bounds {
-            store: recording.store()?,
+    pub fn of(recording: &Recording) -> Self {
+        Bounds {
+            spilled: recording.spilled.clone(),
             paged_in: PagedIn::default(),
             since_page_out: 0,
             unsynced_max: recording.unsynced_max(),
             since_write_back: 0,
-        })
+        }
     }
 
     /// To be called before an operation on the file with this number on `disk`.
     pub fn before(&mut self, disk: &SimFs, inode: u64, op: &Op) -> io::Result<()> {
-        let Some(store) = &self.store else {
+        let Some(spilled) = &self.spilled else {
             return Ok(());
         };
         let (bytes, data): (Range<u64>, _) = match *op {
@@ -83,10 +82,11 @@ impl Bounds {
         self.since_page_out += len;
         if self.since_page_out > PAGE_OUT_STEP {
             self.since_page_out = len;
-            disk.page_out(&mut self.paged_in, &store.pager)?;
+            disk.page_out(&mut self.paged_in, &spilled.pager)?;
             let unsynced = disk.unsynced_bytes() + len;
-            if unsynced * MEMORY_PER_BYTE > store.memory_max {
-                let (unsynced, max) = (bytes_in_words(unsynced), bytes_in_words(store.memory_max));
+            if unsynced * MEMORY_PER_BYTE > spilled.memory_max {
+                let (unsynced, max) =
+                    (bytes_in_words(unsynced), bytes_in_words(spilled.memory_max));
                 let what = format!(
                     "{unsynced} of unsynced changes need more than the memory limit of {max} \
                      (--max-memory)"
@@ -94,7 +94,7 @@ impl Bounds {
                 return Err(io::Error::new(io::ErrorKind::OutOfMemory, what));
             }
         }
-        let position = data.and_then(stored).map(|range| range.start);
+        let position = data.and_then(|data| Some(spilled.position(data)?.start));
         disk.page_in(inode, &bytes, position, &mut self.paged_in);
         Ok(())
     }

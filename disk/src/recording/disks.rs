@@ -71,8 +71,8 @@ impl Disks {
             return Ok(Vec::new());
         }
         let mut files = self.of_initial_files(of)?;
-        let places = of.details().filter_map(|detail| match detail {
-            Detail::Within { at, path } => Some((at, path)),
+        let places = of.details.iter().filter_map(|detail| match detail {
+            Detail::Within { at, path } => Some((*at, path.clone())),
             _ => None,
         });
         let places: BTreeMap<usize, Option<String>> = places.collect();
@@ -204,9 +204,9 @@ fn normalized(path: &Path) -> Result<String, DiskError> {
 impl Recording {
     /// The directories that are disks of their own.
     pub fn disks(&self) -> Disks {
-        let initial = self.details().take_while(|detail| detail.at() == 0);
+        let initial = self.details_until(0).iter();
         let paths = initial.filter_map(|detail| match detail {
-            Detail::Disk { path, .. } => Some(path),
+            Detail::Disk { path, .. } => Some(path.clone()),
             _ => None,
         });
         Disks {
@@ -235,9 +235,10 @@ impl Recording {
             }
         }
         disks.of_events(self)?;
-        let others = self.details();
-        let others = others.filter(|detail| !matches!(detail, Detail::Disk { .. }));
-        self.set_details(&Vec::from_iter(disks.details().chain(others)));
+        self.details
+            .retain(|detail| !matches!(detail, Detail::Disk { .. }));
+        self.details.splice(..0, disks.details());
+        self.auto_da_alloc = true;
         Ok(())
     }
 

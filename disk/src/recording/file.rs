@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3Default;
 
-use super::backed::{BackedRecording, PIECE, RESIDENT_MAX};
+use super::bytes::{PIECE, RESIDENT_MAX, Spilled};
 use super::{DataFile, Detail, Disks, End, Event, Existing, Frame, Node, Op, Owner, Recording};
 
 /// A file with a recording begins with these words.
@@ -51,38 +51,30 @@ impl Recording {
     /// Saves the recording to a file, which is replaced if it exists.
     #[allow(clippy::disallowed_methods)] // The user's file, not the engine's.
     pub fn save(&self, path: &Path) -> io::Result<()> {
-        let whole = self.whole()?;
+        // Version 1 has neither details nor `auto_da_alloc`, and version 2 has both.
+        let details = self.auto_da_alloc.then_some(self.details.len());
+        if details.is_none() && !self.details.is_empty() {
+            let what = "a recording with details but without auto_da_alloc has no file format";
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, what));
+        }
         let mut out = BufWriter::new(Hashed::new(File::create(path)?));
-        let details = self.detail_lines().map(|lines| &self.data[lines]);
-        // Without details it stays version 1, which is played by other rules.
         let version = if details.is_some() { VERSION } else { 1 };
         writeln!(out, "{FORMAT} {version}")?;
         let head = Head {
             command: self.command.clone(),
-            before: whole.before(),
+            before: self.before.clone(),
             stacks: self.stacks.clone(),
             owners: self.owners.clone(),
             notes: self.notes.clone(),
             end: self.end.clone(),
             events: self.events.len(),
-            details: details.map(|lines| lines.iter().filter(|byte| **byte == b'\n').count()),
-            bytes: whole.len(),
+            details,
+            bytes: self.byte_count() as usize,
         };
-        serde_json::to_writer(&mut out, &head)?;
-        out.write_all(b"\n")?;
-        for event in &self.events {
-            let op = whole.op(&event.op).into_owned();
-            serde_json::to_writer(
-                &mut out,
-                &Event {
-                    op,
-                    ..event.clone()
-                },
-            )?;
-            out.write_all(b"\n")?;
-        }
-        out.write_all(details.unwrap_or_default())?;
-        whole.copy_to(&mut out)?;
+        write_lines(&mut out, &[head])?;
+        write_lines(&mut out, &self.events)?;
+        write_lines(&mut out, &self.details)?;
+        self.copy_bytes_to(&mut out)?;
         if details.is_some() {
             out.flush()?;
             let checksum = out.get_ref().checksum();
@@ -94,6 +86,22 @@ impl Recording {
     /// Reads what [`Recording::save`] wrote.
     pub fn load(path: &Path) -> Result<Recording, ReadError> {
         Ok(Recording::read(path, &|_| Ok(None))?.0)
+    }
+
+    /// Like [`Recording::load`]. The bytes of a large one are copied to the empty file that
+    /// `scratch` makes, which gets their number. So it does not matter what happens to `path` later.
+    pub fn load_spilling(
+        path: &Path,
+        memory_max: u64,
+        scratch: impl Fn(u64) -> io::Result<File>,
+    ) -> Result<Recording, ReadError> {
+        let scratch = |bytes: usize| {
+            let file = (bytes > RESIDENT_MAX).then(|| scratch(bytes as u64));
+            Ok(file.transpose()?.map(DataFile::new))
+        };
+        let (mut recording, file) = Recording::read(path, &scratch)?;
+        recording.spilled = file.map(|file| Spilled::new(file.into(), memory_max));
+        Ok(recording)
     }
 
     /// `scratch` gets the number of bytes, and may return a file for them. That is returned, too.
@@ -109,9 +117,9 @@ impl Recording {
         let version = file.version()?;
         let head: Head = file.next()?;
         let events: Vec<Event> = file.many(head.events)?;
-        let details: Option<Vec<Detail>> = match (version, head.details) {
-            (1, _) => None,
-            (_, Some(count)) => Some(file.many(count)?),
+        let details: Vec<Detail> = match (version, head.details) {
+            (1, _) => Vec::new(),
+            (_, Some(count)) => file.many(count)?,
             (_, None) => return Err(damaged("its second line lacks the number of details")),
         };
         let (scratch, mut data) = (scratch(head.bytes)?, Vec::new());
@@ -119,11 +127,14 @@ impl Recording {
             Some(scratch) => scratch.append(piece).map(drop),
             None => data.write_all(piece),
         })?;
-        let mut recording = Recording {
+        let recording = Recording {
             command: head.command,
             before: head.before,
             events,
+            details,
+            spilled: None,
             data,
+            auto_da_alloc: version > 1,
             stacks: head.stacks,
             owners: head.owners,
             notes: head.notes,
@@ -137,26 +148,17 @@ impl Recording {
         if !recording.offsets_are_valid() {
             return Err(damaged("it has an offset that no file can have"));
         }
-        if recording.detail_lines().is_some() {
-            return Err(damaged("its data ends like the details of a recording"));
+        if !recording.details_fit() {
+            return Err(damaged("its details do not fit its events"));
         }
-        if recording.store_key().is_some() {
-            return Err(damaged("its data begins like the name of a scratch file"));
-        }
-        if let Some(details) = details {
-            if !recording.can_have(&details) {
-                return Err(damaged("its details do not fit its events"));
-            }
-            recording.set_details(&details);
-            let disks = recording.disks();
-            if Disks::new(disks.paths()) != Ok(disks) {
-                return Err(damaged("its list of disks is not valid"));
-            }
+        let disks = recording.disks();
+        if Disks::new(disks.paths()) != Ok(disks) {
+            return Err(damaged("its list of disks is not valid"));
         }
         Ok((recording, scratch))
     }
 
-    fn can_have(&self, details: &[Detail]) -> bool {
+    fn details_fit(&self) -> bool {
         let fits = |detail: &Detail| {
             let event = self.events.get(detail.at().wrapping_sub(1));
             match (detail, event.map(|event| &event.op)) {
@@ -181,7 +183,7 @@ impl Recording {
         let follows = |a: &Detail, b: &Detail| {
             a.at() < b.at() || a.at() == b.at() && (b.is_stat() || b.at() == 0)
         };
-        details.iter().all(fits) && details.is_sorted_by(follows)
+        self.details.iter().all(fits) && self.details.is_sorted_by(follows)
     }
 
     fn offsets_are_valid(&self) -> bool {
@@ -211,23 +213,11 @@ impl Recording {
     }
 }
 
-impl BackedRecording {
-    /// Like [`Recording::load`]. The bytes of a large one are copied to the empty file that
-    /// `scratch` makes, which gets their number. So it does not matter what happens to `path` later.
-    pub fn load(
-        path: &Path,
-        memory_max: u64,
-        scratch: impl Fn(u64) -> io::Result<File>,
-    ) -> Result<Self, ReadError> {
-        let scratch = |bytes: usize| {
-            let file = (bytes > RESIDENT_MAX).then(|| scratch(bytes as u64));
-            Ok(file.transpose()?.map(DataFile::new))
-        };
-        Ok(match Recording::read(path, &scratch)? {
-            (recording, Some(file)) => BackedRecording::new(recording, file.into(), memory_max),
-            (recording, None) => recording.into(),
-        })
-    }
+fn write_lines(out: &mut impl Write, values: &[impl Serialize]) -> io::Result<()> {
+    values.iter().try_for_each(|value| {
+        serde_json::to_writer(&mut *out, value)?;
+        out.write_all(b"\n")
+    })
 }
 
 fn damaged(why: impl Into<String>) -> ReadError {

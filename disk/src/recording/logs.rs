@@ -66,7 +66,7 @@ pub fn torn_logs(recording: &Recording, profile: Profile) -> io::Result<Vec<Log>
                     in_pieces.insert(*file);
                 }
                 // A large recording keeps its bytes in a scratch file.
-                let bytes = recording.data.get(data.clone()).unwrap_or_default();
+                let bytes = recording.bytes_in_memory(data).unwrap_or_default();
                 unfinished.extend((!bytes.ends_with(b"\n")).then_some(*file));
             }
             _ => (),

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use afterimage_fs::{File, FileExt, Fs, SyncMode};
 
-use super::backed::stored;
 use super::bounds::Bounds;
 use super::{Detail, Disks, FileId, Node, Op, Recording};
 use crate::disk::{Extents, OpenFile, Process, Profile, SimFs};
@@ -16,14 +15,13 @@ use crate::disk::{Extents, OpenFile, Process, Profile, SimFs};
 /// The disk as the program found it: everything on it is durable.
 pub fn prepare(recording: &Recording, profile: Profile) -> io::Result<SimFs> {
     let disk = SimFs::with_profile(/* seed */ 1, profile);
-    if recording.detail_lines().is_none() {
-        // The crash IDs of version 1 name states of a disk without this rule.
+    if !recording.auto_da_alloc {
         disk.allocate_late();
     }
     let process = disk.process();
-    let (mut files, store) = (Files::new(), recording.store()?);
-    if let Some(store) = &store {
-        disk.page_from(&store.pager);
+    let mut files = Files::new();
+    if let Some(spilled) = &recording.spilled {
+        disk.page_from(&spilled.pager);
     }
     for existing in &recording.before {
         let path = Path::new(&existing.path);
@@ -35,14 +33,15 @@ pub fn prepare(recording: &Recording, profile: Profile) -> io::Result<SimFs> {
             Node::File { file, len, extents } => {
                 let new = process.create_file(path)?;
                 new.set_len(*len)?;
-                let in_store = extents.iter().map(|(at, data)| Some((*at, stored(data)?)));
-                if let Some((store, extents)) =
-                    store.as_ref().zip(in_store.collect::<Option<Extents>>())
+                if let Some(spilled) = &recording.spilled
+                    && let Some(extents) = (extents.iter())
+                        .map(|(at, data)| Some((*at, spilled.position(data)?)))
+                        .collect::<Option<Extents>>()
                 {
                     let ends = extents.iter().filter(|(_, data)| !data.is_empty());
                     let ends = ends.map(|(at, data)| at.saturating_add(data.end - data.start));
                     new.set_len(ends.fold(*len, u64::max))?;
-                    disk.fill(new.id(), &extents, &store.pager)?;
+                    disk.fill(new.id(), &extents, &spilled.pager)?;
                 } else {
                     for (offset, data) in extents {
                         new.write_all_at(&recording.bytes(data)?, *offset)?;
@@ -58,8 +57,8 @@ pub fn prepare(recording: &Recording, profile: Profile) -> io::Result<SimFs> {
             set_mode(&disk, process.id(path)?, existing.mode);
         }
     }
-    for detail in recording.details().take_while(|detail| detail.at() == 0) {
-        set_stat(&disk, &process, &files, &detail)?;
+    for detail in recording.details_until(0) {
+        set_stat(&disk, &process, &files, detail)?;
     }
     disk.sync_all();
     let disks = recording.disks();
@@ -106,8 +105,8 @@ pub struct Player<'a> {
     files: Files,
     disks: Disks,
     bounds: Bounds,
-    /// The next detail to apply, and the position of the one after it.
-    next_detail: Option<(Detail, usize)>,
+    /// The details that are still to be applied.
+    details: &'a [Detail],
 }
 
 /// The target of a sync that is added to a recording, to test whether it prevents a failure.
@@ -141,20 +140,21 @@ impl<'a> Player<'a> {
             process,
             files,
             disks: recording.disks(),
-            bounds: Bounds::of(recording)?,
-            next_detail: recording.read_details(0).next().transpose()?,
+            bounds: Bounds::of(recording),
+            // `prepare` has applied those of the initial files.
+            details: &recording.details[recording.details_until(0).len()..],
         })
     }
 
     /// Carries out the event with this index, with its details. Events must come in order, except
     /// for pages of memory maps that were written back together.
     pub fn play_event(&mut self, event: usize) -> io::Result<()> {
-        let mut details = Vec::new();
-        while let Some((detail, next)) = self.next_detail.take_if(|(of, _)| of.at() <= event + 1) {
-            self.next_detail = self.recording.read_details(next).next().transpose()?;
-            // `prepare` has applied those of the initial files.
-            details.extend((detail.at() > 0).then_some(detail));
-        }
+        let due = self
+            .details
+            .iter()
+            .take_while(|detail| detail.at() <= event + 1);
+        let (details, later) = self.details.split_at(due.count());
+        self.details = later;
         match (&self.recording.events[event].op, details.first()) {
             (Op::Sync { file, data_only }, Some(Detail::Ranges { bytes, .. })) => {
                 let mode = if *data_only {

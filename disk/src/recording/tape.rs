@@ -31,8 +31,6 @@ struct State {
     /// The number of files so far.
     files: u64,
     stacks: Stacks,
-    /// The ranges of the syncs that cover only a part of their file.
-    details: Vec<Detail>,
     /// Set by `Tape::marking`.
     marked: Option<SimFs>,
 }
@@ -58,9 +56,8 @@ impl Tape {
     }
 
     /// A tape that adds to a recording. `fs` must have the files that the recording ends with.
-    pub(crate) fn appending(fs: Arc<dyn Fs>, mut recording: Recording) -> Self {
+    pub(crate) fn appending(fs: Arc<dyn Fs>, recording: Recording) -> Self {
         let state = State {
-            details: recording.take_details(),
             names: FileNames::at(&recording, recording.events.len()),
             files: recording.next_file().0.saturating_sub(1),
             recording,
@@ -81,8 +78,8 @@ impl Tape {
         let mut recording = std::mem::take(&mut state.recording);
         let stacks = std::mem::take(&mut state.stacks).frames();
         recording.stacks.extend(stacks);
-        // As version 2, it is played by the same rules as those of the disk that it was made on.
-        recording.set_details(&std::mem::take(&mut state.details));
+        // It is played by the same rules as those of the disk that it was made on.
+        recording.auto_da_alloc = true;
         recording
     }
 
@@ -136,10 +133,7 @@ impl State {
     }
 
     fn write(&mut self, file: FileId, bytes: &[u8], offset: u64) {
-        let data = &mut self.recording.data;
-        let from = data.len();
-        data.extend_from_slice(bytes);
-        let data = from..data.len();
+        let data = self.recording.push_bytes(bytes);
         let by = By::Call;
         self.push(Op::Write {
             file,
@@ -153,7 +147,7 @@ impl State {
         let data_only = mode == SyncMode::Data;
         self.push(Op::Sync { file, data_only });
         let (at, bytes) = (self.recording.events.len(), vec![range]);
-        self.details.push(Detail::Ranges { at, bytes });
+        self.recording.details.push(Detail::Ranges { at, bytes });
     }
 
     fn push(&mut self, op: Op) {

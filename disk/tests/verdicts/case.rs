@@ -176,10 +176,9 @@ impl Case {
         }
         let mut program = writer.program;
         program.ack();
-        // A recording without details is of version 1, whose disk allocates blocks differently.
-        if !program.details.is_empty() || !self.seed.is_multiple_of(4) {
-            program.recording.set_details(&program.details);
-        }
+        program.recording.auto_da_alloc =
+            !program.details.is_empty() || !self.seed.is_multiple_of(4);
+        program.recording.details = program.details;
         program.recording
     }
 

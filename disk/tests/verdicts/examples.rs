@@ -7,7 +7,7 @@ use afterimage_disk::explain::{
 };
 use afterimage_disk::explore::Level;
 use afterimage_disk::fs::FsExt;
-use afterimage_disk::recording::{BackedRecording, DataFile, finished, prepare};
+use afterimage_disk::recording::{DataFile, Spilled, finished, prepare};
 use afterimage_disk::shard::Shard;
 
 use super::program::Program;
@@ -552,7 +552,8 @@ fn a_scratch_file_that_cannot_be_read_is_an_error_and_no_verdict() {
     let file = DataFile::new(scratch.try_clone().unwrap());
     file.append(&std::mem::take(&mut program.recording.data))
         .unwrap();
-    let recording = BackedRecording::new(program.recording, file.into(), u64::MAX);
+    let mut recording = program.recording;
+    recording.spilled = Some(Spilled::new(file.into(), u64::MAX));
     let passes = |disk: &SimFs, _| {
         scratch.set_len(0).unwrap();
         read(disk, "old").len() == 1 << 20
@@ -610,7 +611,8 @@ fn a_disk_whose_scratch_file_cannot_be_read_shows_no_zeros() {
     let file = DataFile::new(scratch.try_clone().unwrap());
     file.append(&std::mem::take(&mut program.recording.data))
         .unwrap();
-    let recording = BackedRecording::new(program.recording, file.into(), u64::MAX);
+    let mut recording = program.recording;
+    recording.spilled = Some(Spilled::new(file.into(), u64::MAX));
     let disk = prepare(&recording, Profile::EXT4_ORDERED).unwrap().fork();
     scratch.set_len(0).unwrap();
     // The second read finds the sectors in memory.

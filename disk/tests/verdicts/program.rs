@@ -13,7 +13,7 @@ pub struct Program {
     pub recording: Recording,
     names: BTreeMap<String, FileId>,
     lens: Vec<usize>,
-    /// For [`Recording::set_details`], once the recording is complete.
+    /// For [`Recording::details`], once the recording is complete.
     pub details: Vec<Detail>,
 }
 

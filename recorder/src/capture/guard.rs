@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use crate::limits::{Limits, MemoryWatch};
-use crate::recording::{BackedRecording, DataFile, Recording};
+use crate::recording::{DataFile, Recording, Spilled};
 use crate::sys::now;
 
 /// Shared by the store of bytes and by whoever waits for the program. After a failure, writes
@@ -54,12 +54,9 @@ impl Guard {
     }
 
     /// `file` has the recording's bytes, unless it has them itself.
-    pub fn finish(&self, mut recording: Recording, file: Option<Arc<DataFile>>) -> BackedRecording {
+    pub fn finish(&self, recording: &mut Recording, file: Option<Arc<DataFile>>) {
         recording.limit_unsynced(self.limits.unsynced);
-        match file {
-            Some(file) => BackedRecording::new(recording, file, self.limits.memory),
-            None => recording.into(),
-        }
+        recording.spilled = file.map(|file| Spilled::new(file, self.limits.memory));
     }
 }
 

@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use afterimage_disk::__private::verify_bytes;
 use afterimage_disk::disk::SimFs;
 use afterimage_disk::explain::{
     self, CheckError, CheckRequest, Progress, SearchError, StateChecker,
@@ -88,7 +87,7 @@ impl<'a> Checker<'a> {
     /// Fails if no verdict so far can be trusted: the recording's bytes could not be read, or the
     /// sandbox has refused a check.
     pub fn verify(&self) -> Result<(), Trouble> {
-        verify_bytes(self.recording).map_err(Trouble::Play)?;
+        self.recording.verify_bytes().map_err(Trouble::Play)?;
         let executor = self.oracle.executor();
         executor.map_or(Ok(()), Executor::verify_sandbox)
     }

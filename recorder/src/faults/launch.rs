@@ -7,7 +7,6 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use afterimage_disk::__private::remove_prints;
 use afterimage_disk::disk::FailedSync;
 use afterimage_disk::numbers::plural;
 
@@ -163,7 +162,7 @@ impl<'a> Launcher<'a> {
         let (short, long) = self.time_limits();
         let time_limit = if self.checks_restarts { long } else { short };
         let restart = self.restart(&mut session, time_limit)?;
-        let recording = session.finish()?;
+        let recording = session.finish_in_memory()?;
         // Too few calls would make a pass mean little. Some programs vary, so this is lenient.
         let (now, then) = (first.events.len(), recorded.events.len());
         if 2 * now < then {
@@ -190,7 +189,7 @@ impl<'a> Launcher<'a> {
         let mut session =
             self.prepare(Box::new(|_| Decision::Proceed), /* with_reads */ false)?;
         self.start(&mut session, self.time_limits().1)?;
-        Ok(session.finish()?)
+        Ok(session.finish_in_memory()?)
     }
 
     /// A run without a fault, and its restart. With `kill_after`, the first process is killed at its
@@ -205,7 +204,7 @@ impl<'a> Launcher<'a> {
         let first = self.start(&mut session, time_limit)?;
         let restart = Some(self.restart(&mut session, time_limit)?);
         Ok(FaultRun {
-            recording: session.finish()?,
+            recording: session.finish_in_memory()?,
             first,
             restart,
             fault: None,
@@ -223,7 +222,9 @@ impl<'a> Launcher<'a> {
             return Ok(None);
         };
         // The hook is not asked before a line is printed.
-        let removed = remove_prints(&mut run.recording, fault.call.event..run.first.events.end);
+        let removed = run
+            .recording
+            .remove_prints(fault.call.event..run.first.events.end);
         run.first.events.end -= removed;
         if let Some(Run { events, .. }) = &mut run.restart {
             *events = events.start - removed..events.end - removed;
@@ -293,7 +294,7 @@ impl<'a> Launcher<'a> {
             );
         let restart = (may_restart && keeps_cache).then(|| self.restart(&mut session, limit));
         let mut restart = restart.transpose()?;
-        let recording = session.finish()?;
+        let recording = session.finish_in_memory()?;
         // As in the messages of checks: the path differs from run to run.
         if let Some(dir) = recording.directory() {
             for process in std::iter::once(&mut first).chain(&mut restart) {

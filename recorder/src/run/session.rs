@@ -24,7 +24,7 @@ use crate::capture::notes::refusals;
 use crate::home::{self, RealHome, UserPlaces};
 use crate::originals::{Originals, namesakes};
 use crate::outside::Outside;
-use crate::recording::{BackedRecording, Detail, Disks, End, Existing, Recording};
+use crate::recording::{Detail, Disks, End, Existing, Recording};
 use crate::sandbox::{Sandbox, SandboxError, SandboxOptions};
 use crate::scratch::access::is_root;
 use crate::source::Sampler;
@@ -377,16 +377,16 @@ impl Session<'_> {
         Ok(self.disks.is_empty() && dir.is_some_and(|dir| self.outside.has_crossed_to(&dir)))
     }
 
-    pub fn finish(self) -> Result<Recording, RecordError> {
+    pub fn finish_in_memory(self) -> Result<Recording, RecordError> {
         let guard = self.guard.clone();
-        let recording = self.finish_backed()?;
+        let recording = self.finish()?;
         if let Some(guard) = guard {
             guard.memory.allow_whole(recording.byte_count())?;
         }
-        Ok(recording.into_whole()?)
+        Ok(recording.into_memory()?)
     }
 
-    pub fn finish_backed(self) -> Result<BackedRecording, RecordError> {
+    pub fn finish(self) -> Result<Recording, RecordError> {
         let file = self.dir.with_tree(|tree| tree.log.bytes.file());
         let (mut changes, mut details) = self.dir.take_with_details();
         details.splice(..0, self.has_copies.then_some(Detail::Copies { at: 0 }));
@@ -412,13 +412,15 @@ impl Session<'_> {
             command: self.command,
             before: self.before,
             events: changes.events,
+            details,
+            spilled: None,
             data: changes.data,
+            auto_da_alloc: true,
             stacks,
             owners: changes.owners,
             notes: changes.notes,
             end: self.end,
         };
-        recording.set_details(&details);
         // The notes of a program that has changed nothing are all printed.
         if !super::is_idle(&recording) {
             let notes = self.outside.notes_on_temp_files().into_iter();
@@ -431,10 +433,10 @@ impl Session<'_> {
         {
             return Err(io::Error::from(error).into());
         }
-        Ok(match self.guard {
-            Some(guard) => guard.finish(recording, file),
-            None => recording.into(),
-        })
+        if let Some(guard) = self.guard {
+            guard.finish(&mut recording, file);
+        }
+        Ok(recording)
     }
 }
 

@@ -9,14 +9,14 @@ use afterimage_disk::shard::Shard;
 use super::Test;
 use crate::check::{Check, LaterSaves};
 use crate::error::TestError;
-use crate::explore::search_from;
+use crate::explore::search;
 use crate::faults::FaultSearch;
 use crate::home::has_home;
 use crate::inputs::Inputs;
-use crate::recording::{BackedRecording, Recording};
+use crate::recording::Recording;
 use crate::report::TestResult;
 use crate::resume::Resume;
-use crate::run::{Program, RecordError, record_backed};
+use crate::run::{Program, RecordError, record};
 
 /// How far a test has got.
 pub enum Stage<'a> {
@@ -90,10 +90,10 @@ impl<'a> Runner<'a> {
         self
     }
 
-    pub fn record(&self) -> Result<BackedRecording, RecordError> {
+    pub fn record(&self) -> Result<Recording, RecordError> {
         let mut program = self.test.program.clone();
         program.sandbox = self.test.checking.sandbox.clone();
-        record_backed(&program, self.stop)
+        record(&program, self.stop)
     }
 
     /// Searches the crashes, and then the I/O faults. Also returns the recording of each finding
@@ -118,7 +118,7 @@ impl<'a> Runner<'a> {
         // No checkpoint has a verdict of a run with a fault.
         let mut watched = checking.clone();
         watched.sandbox.inputs.clone_from(&self.inputs);
-        let mut result = search_from(recording, &first, &watched, &self.earlier, &go_on)?;
+        let mut result = search(recording, &first, &watched, &self.earlier, &go_on)?;
         let on_fault = &mut |tried, all| on_progress(Stage::Faults { tried, all });
         let runs = faults.map(|faults| faults.run(&mut result, self.stop, on_fault));
         Ok((result, runs.transpose()?.unwrap_or_default()))

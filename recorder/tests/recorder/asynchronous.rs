@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use afterimage_prerequisites::require;
 use afterimage_recorder::recording::Op;
-use afterimage_recorder::{Backend, Changes, Check, Explore, Program, explore, leaves_out, record};
+use afterimage_recorder::{
+    Backend, Changes, Check, Checking, Explore, Program, Resume, leaves_out, record, search,
+};
 
 use super::fidelity::compile;
 use super::support::recorded_program;
@@ -172,7 +174,14 @@ fn a_recovery_that_syncs_before_a_completion_makes_the_search_incomplete() {
         let mut options = Explore::new(Check::Command(check));
         options.depth = 2;
         options.time = Duration::from_hours(1);
-        let found = explore(&recording, &options, &|_| true).unwrap();
+        let result = search(
+            &recording,
+            &options,
+            &Checking::default(),
+            &Resume::default(),
+            &|_| true,
+        );
+        let found = result.unwrap().found;
         assert_eq!(found.second.is_complete, expected, "{steps}");
     }
 }

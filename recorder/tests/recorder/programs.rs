@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use afterimage_prerequisites::require;
 use afterimage_recorder::recording::{End, Recording};
 use afterimage_recorder::{
-    Backend, Check, Explore, Program, ProgramReport, RecordError, Test, record,
+    Backend, Check, Checking, Explore, Outcome, Program, RecordError, Resume, Test, record, search,
 };
 use insta::assert_snapshot;
 
@@ -302,12 +302,18 @@ fn a_search_that_was_told_once_to_stop_tries_no_second_crash() {
         ..Explore::new(check)
     };
     let was_told = AtomicBool::new(false);
-    let found = afterimage_recorder::explore(&recording, &explore, &|progress| {
-        // Says "stop" once, and "go on" ever after. By the third pass, some states have passed the
-        // check, so there are recoveries that the search could crash.
-        progress.pass < 3 || was_told.swap(true, Ordering::Relaxed)
-    });
-    assert_eq!(found.unwrap().second.recoveries, 0);
+    let result = search(
+        &recording,
+        &explore,
+        &Checking::default(),
+        &Resume::default(),
+        &|progress| {
+            // Says "stop" once, and "go on" ever after. By the third pass, some states have passed the
+            // check, so there are recoveries that the search could crash.
+            progress.pass < 3 || was_told.swap(true, Ordering::Relaxed)
+        },
+    );
+    assert_eq!(result.unwrap().found.second.recoveries, 0);
 }
 
 #[test]
@@ -444,11 +450,21 @@ fn files_with_known_failures_are_not_called_sound() {
         known: vec!["is lost".to_owned()],
         ..Explore::new(Check::Function(Arc::new(check)))
     };
-    let found = afterimage_recorder::explore(&recording, &explore, &|_| true).unwrap();
-    let report = ProgramReport::new(&recording, &explore, &found);
-    let output = report.to_string();
+    let result = search(
+        &recording,
+        &explore,
+        &Checking::default(),
+        &Resume::default(),
+        &|_| true,
+    );
+    let report = result.unwrap().report;
+    let output = format!("{report:#}");
     let headline = "ONLY KNOWN FAILURES FOUND on ext4-ordered.";
-    assert!(report.is_sound(), "{output}");
+    assert_eq!(
+        report.outcome(/* require_complete */ false),
+        Outcome::Passed,
+        "{output}"
+    );
     assert!(output.starts_with(headline), "{output}");
     assert!(output.contains("\nSuppressed as known: "), "{output}");
 }

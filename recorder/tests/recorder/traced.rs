@@ -186,7 +186,7 @@ fn a_list_of_buffers_is_cut_and_restored() {
     );
     let run = session.run(&program, RunOptions::default(), &stop).unwrap();
     assert_eq!(run.end, End::Exit(0));
-    assert_eq!(session.finish().unwrap().written(), b"abc");
+    assert_eq!(session.finish().unwrap().data, b"abc");
 }
 
 /// The blocks in use at each call, while this process has the program's file `old` open. So has,

@@ -18,7 +18,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use afterimage_recorder::__private::Runner;
-use afterimage_recorder::recording::{BackedRecording, Disks, End, ReadError, Recording};
+use afterimage_recorder::recording::{Disks, End, ReadError, Recording};
 use afterimage_recorder::{Limits, RecordError, Test, TestError, name_of, size, succeeded};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -167,7 +167,7 @@ fn change_disks(recording: &mut Recording, dirs: &[PathBuf], file: &Path) -> Res
         .map_err(|error| Error::in_file(file, error))
 }
 
-fn load(file: &Path, limits: Limits) -> Result<BackedRecording, Error> {
+fn load(file: &Path, limits: Limits) -> Result<Recording, Error> {
     let recording = limits.load(file).map_err(|source| match source {
         ReadError::Io(source) => Error::io("read", file)(source),
         source => Error::in_file(file, source),
@@ -180,7 +180,7 @@ fn load(file: &Path, limits: Limits) -> Result<BackedRecording, Error> {
 type Untested = (Status, &'static str);
 
 /// Records one run.
-fn record_program(runner: &Runner<'_>) -> Result<Result<BackedRecording, Untested>, Error> {
+fn record_program(runner: &Runner<'_>) -> Result<Result<Recording, Untested>, Error> {
     let recording = match runner.record() {
         Err(refused @ RecordError::Refused(_)) => {
             crate::out::print_error(&refused.to_string());

@@ -8,7 +8,7 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use afterimage_disk::__private::{pending_before, verify_bytes};
+use afterimage_disk::__private::pending_before;
 use afterimage_disk::disk::{Part, Profile};
 use afterimage_disk::explain::{Crash, CrashState, Effect};
 use afterimage_disk::lines::printable;
@@ -59,7 +59,7 @@ pub fn replay(
         .and_then(|()| lay_out_without_set_id(&state.disk, &recording.rights(), into))
         // The recording may have given the directory a mode.
         .and_then(|set_id| restrict().map(|()| set_id));
-    verify_bytes(&recording).map_err(Error::io("play", file))?;
+    recording.verify_bytes().map_err(Error::io("play", file))?;
     for path in set_id.map_err(Error::io("write to", into))? {
         let path = printable(named(&path)).replace('\n', "\\n");
         note(&format!(

@@ -46,7 +46,8 @@ fn recording((len, runs): &Content) -> Recording {
         recording.before.push(Existing { path, mode, node });
         details.push(Detail::File { at: 0, file, stat });
     }
-    recording.set_details(&details);
+    recording.details = details;
+    recording.auto_da_alloc = true;
     recording
 }
 
