@@ -1,34 +1,36 @@
-// The example in the README uses `std_fs`.
-#![cfg_attr(unix, doc = include_str!("../README.md"))]
+// The example in the README uses `std_fs` and `Explore`.
+#![cfg_attr(all(unix, feature = "explore"), doc = include_str!("../README.md"))]
 //!
 //! # What is here
 //!
-//! - [`explore::Explore`] cuts the power at each file operation of a store, and reopens the store
-//!   on the disk states that may result. The store uses [`fs::Fs`], or [`std_fs`] in place of
-//!   `std::fs`.
+//! - [`Explore`] cuts the power at each file operation of a store, and reopens the store on the disk
+//!   states that may result. The store uses [`fs::Fs`], or [`std_fs`] in place of `std::fs`.
 //! - [`disk::SimFs`] is the simulated disk, for tests that choose their own crashes and faults.
-//! - [`explain`] finds out which sync is missing in a recorded run of a store or program.
+//! - [`explain`] finds out which sync is missing in a [`recording`] of a store or program.
+//!
+//! The other modules serve the simulators and recorders that are built on this disk. Those that
+//! need only the disk can turn off the default feature `explore`, which is half of this crate.
+// Without the searches, the parts of the disk that only they call are unused.
+#![cfg_attr(not(feature = "explore"), allow(dead_code, unused_imports))]
 
 mod choices;
 mod data_file;
-mod diagnostic;
+pub mod diagnostic;
 pub mod disk;
+#[cfg(feature = "explore")]
 pub mod explain;
+#[cfg(feature = "explore")]
 pub mod explore;
-mod health;
-mod interposer;
-#[doc(hidden)]
+pub mod health;
+pub mod interposer;
 pub mod lines;
+#[cfg(feature = "explore")]
 pub mod litmus;
-#[doc(hidden)]
 pub mod numbers;
-#[doc(hidden)]
 pub mod panics;
-#[doc(hidden)]
 pub mod parallel;
-mod real_io;
+pub mod real_io;
 pub mod recording;
-mod refusal;
 pub mod rng;
 pub mod shard;
 #[cfg(unix)]
@@ -52,68 +54,22 @@ pub mod __private {
         disk.unsynced_bytes()
     }
 
-    /// Moves back the modification time of what has this `Entry::id`, if that time is known.
-    pub fn backdate(disk: &crate::disk::SimFs, id: u64, seconds: i64) {
-        disk.change_attributes(id, |attributes| {
-            if let Some(stat) = &mut attributes.stat {
-                stat.mtime.0 = stat.mtime.0.saturating_sub(seconds);
-            }
-        });
-    }
-
-    pub use crate::diagnostic::{
-        Diagnostic, Emphasis, EvidenceLine, PLAIN, Paint, Topic, labelled, render_all, safe_line,
+    pub use crate::diagnostic::{Emphasis, Topic, render_all, safe_line};
+    pub use crate::disk::{
+        AgeLimits, Callers, Effect, FLUSH_EVERY_US, FateRow, SyncTarget, cached_len,
+        date_operations, entries_at, expire_changes, has_failed_operation, lose_errors_on_close,
+        next_number, pages_of_failed_syncs, persist_entry, power_cut_with_rows, write_buffered,
     };
-    pub use crate::disk::callers::Callers;
-    pub use crate::disk::entries::entries_at;
-    pub use crate::disk::error::has_failed_operation;
-    pub use crate::disk::expiry::{AgeLimits, FLUSH_EVERY_US, date_operations, expire_changes};
-    pub use crate::disk::inserted_sync::{SyncTarget, next_number};
-    pub use crate::disk::lost_errors::lose_errors_on_close;
-    pub use crate::disk::page_cache::{cached_len, pages_of_failed_syncs, write_buffered};
-    pub use crate::disk::preexisting::persist_entry;
-    pub use crate::disk::report::{Effect, FateRow, power_cut_with_rows};
-    pub use crate::disk::spoil::{Spoiled, saves_only_names};
-    pub use crate::disk::unverified::{
-        Save, changed_paths, ignored_kind, kind_of, saves_of_each_kind,
-    };
-    pub use crate::explain::entries::{destination, is_within};
-    pub use crate::explain::fixes::Fixes;
-    pub use crate::explain::outcome::suppressed_images;
-    pub use crate::explain::remedy::{Remedy, is_named_like_a_lock};
-    pub use crate::explain::replacement::abandoned_rewrite;
-    pub use crate::explain::text::groups;
-    pub use crate::explain::timeline::pending_before;
-    pub use crate::explore::own::allows_real_io;
-    pub use crate::explore::own::launcher::{
-        Access, Caller, Deed, EncodedAck, Launch, Launched, Launcher, Report, SwitchPoint,
-        ThreadReport, Timers, Tracing,
-    };
-    pub use crate::explore::own::saved::SavedResult;
-    pub use crate::explore::own::schedule::{Schedule, Switch};
-    pub use crate::explore::own::schedules::{ScheduleOptions, explore_schedules, forwarding_acks};
-    pub use crate::explore::own::store::StopKind;
+    #[cfg(feature = "explore")]
+    pub use crate::explain::Fixes;
     pub use crate::health::{Ailment, HealthRecord};
-    pub use crate::interposer::{
-        INTERPOSER, Interposer, begin_run, report_escape, take_escape, write_back_maps,
-    };
-    #[cfg(all(
-        target_os = "linux",
-        any(target_arch = "x86_64", target_arch = "aarch64")
-    ))]
-    pub use crate::real_io::calls::{CopyGuard, Entrance};
-    pub use crate::real_io::{RealIoGuard, without_real_changes};
-    pub use crate::recording::logs::{appends, torn_logs};
-    pub use crate::recording::names::LOCKED;
-    pub use crate::recording::origin::Origin;
-    pub use crate::recording::stacks::{Stacks, on_behalf_of};
-    pub use crate::refusal::{ThreadRefused, spawn_workers};
-
-    #[cfg(unix)]
-    pub mod raw {
-        pub use crate::std_fs::raw::*;
-    }
+    pub use crate::interposer::{INTERPOSER, begin_run, take_escape};
+    pub use crate::parallel::{ThreadRefused, spawn_workers};
+    pub use crate::real_io::without_real_changes;
 }
 
 /// The filesystem that a store is written against.
 pub use afterimage_fs as fs;
+pub use disk::Profile;
+#[cfg(feature = "explore")]
+pub use explore::{Acks, Explore, Inconsistent};

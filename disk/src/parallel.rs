@@ -1,9 +1,11 @@
 //! Spreads work over several threads. The results do not depend on the number of threads.
 
+mod refusal;
+
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 
-use crate::refusal::spawn_workers;
+pub use refusal::{ThreadRefused, spawn_workers};
 
 /// Does `work` on each item, on up to `jobs` threads. The results are in the order of
 /// the items.

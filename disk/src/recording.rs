@@ -14,15 +14,14 @@ mod bytes;
 mod details;
 mod disks;
 mod file;
-pub(crate) mod logs;
+mod logs;
 mod modes;
-pub(crate) mod names;
-pub(crate) mod origin;
+mod names;
+mod origin;
 mod outline;
-#[doc(hidden)]
 pub mod place;
 mod play;
-pub(crate) mod stacks;
+mod stacks;
 mod tape;
 mod words;
 
@@ -34,24 +33,21 @@ use serde::{Deserialize, Serialize};
 
 use file::Hashed;
 
-#[doc(hidden)]
 pub use crate::data_file::DataFile;
 pub use crate::disk::Allocate;
 pub use bytes::{RESIDENT_MAX, Spilled};
 pub use details::Detail;
 pub use disks::{DiskError, Disks};
-#[doc(hidden)]
 pub use file::FORMAT;
 pub use file::ReadError;
-#[doc(hidden)]
-pub use names::FileNames;
-pub(crate) use names::relative;
-pub use outline::{Outline, Step, role};
-#[doc(hidden)]
-pub use play::{Player, Scope, finished, prepare};
-#[doc(hidden)]
+pub use logs::{appends, torn_logs};
+pub use names::{FileNames, LOCKED};
+pub(crate) use names::{Paths, relative};
+pub use origin::Origin;
+pub use outline::{Outline, OutlineStep, role};
+pub use play::{Player, SyncScope, finished, prepare};
+pub use stacks::{Stacks, on_behalf_of};
 pub use tape::Tape;
-#[doc(hidden)]
 pub use words::{named, quoted, short};
 
 /// What a program did, from its start to its end.
@@ -427,7 +423,7 @@ impl Recording {
     }
 
     pub(crate) fn has_locked(&self, path: &str) -> bool {
-        self.notes.contains_key(&format!("{}{path}", names::LOCKED))
+        self.notes.contains_key(&format!("{}{path}", LOCKED))
     }
 
     /// The verb that reports use for making a promise.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
 use afterimage_disk::disk::{Part, Profile, SimFs};
-use afterimage_disk::explain::{Crash, CrashChecker, CrashState, Effect, Options, explain};
+use afterimage_disk::explain::{Crash, CrashChecker, CrashState, EventEffect, Options, explain};
 use afterimage_disk::explore::Level;
 use afterimage_disk::recording::{FileId, Op, Recording};
 use proptest::prelude::*;
@@ -55,7 +55,7 @@ proptest! {
                 let events = crash.at..script.recording.events.len();
                 crash.at = events.end;
                 match [Part::Size, Part::Sector(1)].get(usize::from(fate)) {
-                    Some(&part) => crash.lost.extend(events.map(|event| Effect { event, part })),
+                    Some(&part) => crash.lost.extend(events.map(|event| EventEffect { event, part })),
                     None if fate < 5 => crash.lost_events.extend(events),
                     None => (),
                 }

@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-use afterimage_disk::__private::{Fixes, render_all};
+use afterimage_disk::diagnostic::render_all;
 use afterimage_disk::disk::{Profile, SimFs};
-use afterimage_disk::explain::{CrashChecker, Missing, Options, Report, explain};
+use afterimage_disk::explain::{CrashChecker, Fixes, Missing, Options, Report, explain};
 use afterimage_disk::explore::Level;
 use afterimage_disk::fs::{File, FileExt, Fs, FsExt, SyncMode};
 use afterimage_disk::recording::{By, Op, Outline, Recording, Tape};

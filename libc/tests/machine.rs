@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 use std::{env, thread};
 
 use afterimage_disk::disk::SimFs;
-use afterimage_guest::__private::{Conditions, Event, GuestError, Machine, Program, Setup};
+use afterimage_guest::{Conditions, Event, GuestError, Machine, Program, Setup};
 
 /// The test gets this variable, and starts in the data directory. Fails where machines can't run.
 pub fn run_on_machine(disk: &SimFs, (name, value): (&str, &str)) -> Result<Vec<Event>, GuestError> {

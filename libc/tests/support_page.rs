@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::{env, fs};
 
 use afterimage_disk::disk::SimFs;
-use afterimage_guest::__private::{Event, GuestError};
+use afterimage_guest::{Event, GuestError};
 use afterimage_prerequisites::require;
 use afterimage_recorder::{Backend, Program, RecordError, record};
 use libc::*;

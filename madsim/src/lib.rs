@@ -16,15 +16,17 @@ pub use real::*;
 #[cfg(madsim)]
 pub use sim::{
     Cause, Crash, DiskConfig, DiskCopy, Error, Failure, NodeDisk, Report, Shrunk, Stats, Test,
-    blocking, compute, disk, spend, step, stop_faults, test,
+    blocking, compute, compute_on_disk, default_shrink_time, disk, hang_reads, quietly, reads,
+    show_progress, spend, step, stop_faults, test,
 };
 
 /// For `afterimage-server`. The promise of compatibility does not cover it.
 #[cfg(madsim)]
 #[doc(hidden)]
 pub mod __private {
-    pub use crate::sim::hangs::{compute_on_disk, hang_reads, reads};
-    pub use crate::sim::{default_shrink_time, quietly, show_progress};
+    pub use crate::{
+        compute_on_disk, default_shrink_time, hang_reads, quietly, reads, show_progress,
+    };
 }
 
 #[cfg(all(doctest, madsim))]

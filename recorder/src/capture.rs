@@ -3,7 +3,7 @@
 //! which numbers them.
 //!
 //! Before a call takes effect, the back end passes it to `Tree::ask`. That describes it as a
-//! [`Call`] to the [`FaultHook`], if there is one, which may fail it or kill the program.
+//! [`FileCall`] to the [`FaultHook`], if there is one, which may fail it or kill the program.
 
 pub mod acks;
 pub mod affinity;
@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use crate::recording::{Event, Owner};
 
-pub use hook::{Call, CallKind, Decision, FaultHook};
+pub use hook::{CallKind, Decision, FaultHook, FileCall};
 pub use space::BLOCK;
 
 /// Gets a program's output while it runs, to show it to the user.

@@ -4,9 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use afterimage_disk::__private::{Fixes, suppressed_images};
 use afterimage_disk::disk::SimFs;
-use afterimage_disk::explain::{CrashState, Finding, Options, Progress, resume_search};
+use afterimage_disk::explain::{
+    CrashState, Finding, Fixes, Options, Progress, resume_search, suppressed_images,
+};
 use afterimage_disk::recording::finished;
 use afterimage_disk::shard::Shard;
 

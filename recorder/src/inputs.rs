@@ -13,12 +13,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
+use afterimage_syscalls::filter::{OPEN_CHANGES, UNHELD};
+use afterimage_syscalls::seccomp::Only;
+use afterimage_syscalls::{Call, Caller, HERE, in_modern_form};
 use libc::{AT_EMPTY_PATH, c_int, c_long};
 
 use crate::lock;
-use crate::seccomp::Only;
-use crate::tracee::filter::{OPEN_CHANGES, UNHELD};
-use crate::tracee::{Call, Caller, HERE, in_modern_form};
 
 /// The calls that look up a path.
 pub(crate) const LOOKUPS: &[(c_long, Only)] = &[

@@ -18,7 +18,7 @@ use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
 use rustix::termios::{OptionalActions, tcgetattr, tcsetattr};
 
-use crate::capture::{Call, Decision};
+use crate::capture::{Decision, FileCall};
 use crate::recording::End;
 use crate::{lock, mount, run, trace};
 
@@ -71,7 +71,7 @@ pub fn kill_at(
     )?;
     let killed_before = Arc::new(Mutex::new(None));
     let before = killed_before.clone();
-    let hook = move |call: &Call| {
+    let hook = move |call: &FileCall| {
         if call.number != at {
             return Decision::Proceed;
         }
@@ -96,9 +96,7 @@ pub fn kill_at(
     });
     let end = end.map_err(|error| match error {
         run::RecordError::Start { program, source } => KillError::Start { program, source },
-        run::RecordError::Io(error) if crate::tracee::ptrace::is_foreign(&error) => {
-            KillError::Foreign
-        }
+        run::RecordError::Io(error) if crate::ptrace::is_foreign(&error) => KillError::Foreign,
         run::RecordError::Io(error) => KillError::Trace(error),
         other => KillError::Trace(io::Error::other(other)),
     })?;

@@ -24,12 +24,11 @@ use std::ops::{ControlFlow, Range};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use afterimage_disk::__private::{appends, torn_logs};
 use afterimage_disk::disk::{Profile, SimFs};
 use afterimage_disk::explain::{
     CheckError, CheckRequest, Explained, Progress, StateChecker, Verdict,
 };
-use afterimage_disk::recording::{Outline, role};
+use afterimage_disk::recording::{Outline, appends, role, torn_logs};
 
 use crate::check::{Check, Checker, Checking, Comparison, Explore, LaterSaves, LockAge, Trouble};
 use crate::faults::moment;

@@ -16,7 +16,6 @@ mod explore;
 mod faults;
 mod home;
 mod inputs;
-#[doc(hidden)]
 pub mod kill;
 mod later_saves;
 mod layout;
@@ -26,13 +25,13 @@ mod mount;
 mod omission;
 mod originals;
 mod outside;
+pub mod ptrace;
 mod recovery;
 mod report;
 mod resume;
 mod run;
 mod sandbox;
 mod scratch;
-#[doc(hidden)]
 pub mod source;
 mod state_recorder;
 mod supervisor;
@@ -41,70 +40,53 @@ mod temp_files;
 mod test;
 mod tmpdir;
 mod trace;
-mod tracee;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use afterimage_disk::recording;
-use afterimage_syscalls::{handover, seccomp};
 
+pub use capture::acks::AckTexts;
 pub use capture::tree::TreeError;
-#[doc(hidden)]
-pub use capture::{Call, CallKind, Decision, FaultHook};
-#[doc(hidden)]
+pub use capture::{CallKind, Decision, FaultHook, FileCall};
 pub use capture::{Changes, notes::leaves_out};
 pub use check::Trouble;
-#[doc(hidden)]
 pub use check::{Check, Checking, Comparison, Explore, Function, Isolation};
 pub use error::TestError;
-#[doc(hidden)]
 pub use error::succeeded;
-#[doc(hidden)]
 pub use explore::search;
-#[doc(hidden)]
-pub use faults::FaultSearch;
 pub use faults::Faults;
-#[doc(hidden)]
-pub use layout::{lay_out, lay_out_without_set_id};
+pub use home::has_home;
+pub use inputs::{Input, Inputs};
+pub use layout::{lay_out, lay_out_entries, lay_out_without_set_id};
 pub use limits::Limits;
 pub use mount::MountError;
-#[doc(hidden)]
 pub use mount::{Dir, Mount};
-#[doc(hidden)]
 pub use recovery::{Recovery, SecondCrashes};
+pub use report::findings::{FindingList, ReplayCommand, listed_findings};
+pub use report::text::TextOptions;
 pub use report::{
     FaultFinding, FaultReport, LaterSaveFinding, LaterSaveReport, LaterSaveStart, Outcome,
     TestReport, cause,
 };
-#[doc(hidden)]
 pub use report::{Found, TestResult, set_aside, size};
-#[doc(hidden)]
 pub use resume::Resume;
 pub use run::{Backend, RecordError};
-#[doc(hidden)]
 pub use run::{Program, Recorder, Run, RunOptions, Session, name_of, record};
-pub use sandbox::{Refusal, SandboxError};
-#[doc(hidden)]
+pub use sandbox::{Refusal, SandboxError, is_optional_cache};
+pub use scratch::ScratchDir;
 pub use supervisor::kill_checks_and_exit;
 pub use test::Test;
+pub use test::runner::{Runner, Stage};
 
 /// What the other crates of this workspace need. It is outside of the promise of compatibility.
 #[doc(hidden)]
 pub mod __private {
-    pub use crate::capture::acks::AckTexts;
-    pub use crate::home::has_home;
-    pub use crate::inputs::{Input, Inputs};
-    pub use crate::layout::lay_out_entries;
-    pub use crate::report::findings::{FindingList, ReplayCommand, listed_findings};
-    pub use crate::report::text::TextOptions;
-    pub use crate::sandbox::is_optional_cache;
-    pub use crate::scratch::ScratchDir;
-    pub use crate::seccomp::{Only, filter_except, install_filter};
-    pub use crate::source::atomics::atomic_offsets;
-    pub use crate::sys::checked;
-    pub use crate::test::runner::{Runner, Stage};
-    pub use crate::tracee::ptrace::{RECORDING, seize};
-    pub use crate::tracee::{Call, Caller, Map, in_modern_form, parse_map};
+    pub use crate::ptrace::{RECORDING, seize};
+    pub use crate::source::atomic_offsets;
+    pub use crate::{Inputs, is_optional_cache, lay_out_entries};
+    pub use afterimage_syscalls::seccomp::{Only, filter_except, install_filter};
+    pub use afterimage_syscalls::sys::checked;
+    pub use afterimage_syscalls::{Call, Caller, Map, in_modern_form, parse_map};
 }
 
 /// Takes a lock even after a panic in another thread: a mount must still answer, and be removed.

@@ -46,7 +46,7 @@ impl Default for Limits {
 
 impl Limits {
     /// Loads a recording. The bytes of a large one go to a scratch file.
-    pub fn load(&self, path: &Path) -> Result<ReadError> {
+    pub fn load(&self, path: &Path) -> Result<Recording, ReadError> {
         Recording::load_spilling(path, self.memory, |bytes| {
             self.allow_data(bytes).and_then(|()| scratch_file())
         })

@@ -13,19 +13,19 @@ use std::process::Command;
 use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
 
-use afterimage_syscalls::serve_call;
+use afterimage_syscalls::filter::{
+    ATTRIBUTE_IOCTLS, HIDING, LOCKS, OLD_CHANGES, OPENS, OUTSIDE_CHANGES,
+};
+use afterimage_syscalls::seccomp::{self, ARCHS, Hold, IS_X86, NO_SECCOMP, Only, filter, native};
+use afterimage_syscalls::{Call, Caller, handover, serve_call};
 use libc::{SECCOMP_RET_USER_NOTIF, c_long, seccomp_notif, sock_filter};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::Pid;
 
-use crate::handover;
 use crate::inputs::LOOKUPS;
 use crate::outside::Outside;
 use crate::sandbox::Sandbox;
-use crate::seccomp::{self, ARCHS, Hold, IS_X86, NO_SECCOMP, Only, filter, native};
 use crate::sys::variable;
-use crate::tracee::filter::{ATTRIBUTE_IOCTLS, HIDING, LOCKS, OLD_CHANGES, OPENS, OUTSIDE_CHANGES};
-use crate::tracee::{Call, Caller};
 use restarter::Restarter;
 
 /// The calls that show what a program changes elsewhere. The last three would fail under a
@@ -198,7 +198,10 @@ fn other_changes() -> impl Iterator<Item = Hold> {
 }
 
 fn contacts() -> impl Iterator<Item = Hold> {
-    crate::tracee::filter::CONTACTS.iter().copied().map(native)
+    afterimage_syscalls::filter::CONTACTS
+        .iter()
+        .copied()
+        .map(native)
 }
 
 fn holds_of_job(sandbox: &Sandbox) -> Vec<Hold> {

@@ -114,7 +114,7 @@ impl Mount {
     }
 
     /// Sets the function that samples the call stack of each recorded request. It gets the ID of
-    /// the requesting thread, which is blocked in its system call, and returns [`Event::stack`]. It
+    /// the requesting thread, which is blocked in its system call, and returns [`Event::stack`](crate::recording::Event::stack). It
     /// must not use the mount. Call this once, before the first request.
     pub fn set_stack_reader(&self, take: impl Fn(u32) -> Option<u32> + Send + Sync + 'static) {
         self.set_site_reader(Box::new(move |thread| Some((take(thread)?, None))));

@@ -12,7 +12,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use afterimage_disk::__private::LOCKED;
+use afterimage_disk::recording::LOCKED;
+use afterimage_syscalls::changes::{Change, ReadLink, changes, read_real_link, resolve};
+use afterimage_syscalls::{Call, Caller, in_modern_form};
 use libc::c_long;
 
 use crate::capture::notes::Note;
@@ -22,8 +24,6 @@ use crate::originals::{CACHES, Originals, Stamp, is_in_cache, named};
 use crate::sandbox::{Sandbox, SandboxOptions, is_optional_cache};
 use crate::scratch::access::{Right, admit_all, follow_switch};
 use crate::temp_files::Tracker;
-use crate::tracee::changes::{Change, ReadLink, changes, read_real_link, resolve};
-use crate::tracee::{Call, Caller, in_modern_form};
 
 pub struct Outside {
     pub originals: Originals,

@@ -8,9 +8,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use afterimage_disk::__private::Fixes;
 use afterimage_disk::explain::{
-    CheckError, CheckRequest, Crash, CrashState, Explained, Options, Progress, StateChecker,
+    CheckError, CheckRequest, Crash, CrashState, Explained, Fixes, Options, Progress, StateChecker,
     Verdict, search_recording,
 };
 use afterimage_disk::explore::Level;

@@ -13,8 +13,8 @@ pub(crate) mod text;
 
 use std::time::Duration;
 
-use afterimage_disk::__private::{Fixes, LOCKED};
-use afterimage_disk::explain::{Coverage, Explained, Finding, GapClass};
+use afterimage_disk::explain::{Coverage, Explained, Finding, Fixes, GapClass};
+use afterimage_disk::recording::LOCKED;
 use afterimage_disk::shard::Shard;
 use serde::{Deserialize, Serialize};
 

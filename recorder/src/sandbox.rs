@@ -22,19 +22,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::{fmt, io};
 
-use afterimage_syscalls::Watcher;
+use afterimage_syscalls::changes::{Change, DEVICES, changes, keeps_nothing, read_real_link};
 pub use afterimage_syscalls::contacts::SUPERVISOR_NAME;
 use afterimage_syscalls::contacts::{self, Contacts, Denial};
+use afterimage_syscalls::seccomp;
+use afterimage_syscalls::{Call, Caller, Watcher};
 use rustix::fs::{Access, access};
 
 use crate::home::{RealHome, UserPlaces};
 use crate::inputs::{Inputs, is_mere_lookup};
+use crate::lock;
 use crate::originals::named;
 use crate::scratch::access::{Right, admit_all, follow_switch};
 use crate::scratch::{ScratchDir, mode_for_copies, remove_entry};
-use crate::tracee::changes::{Change, DEVICES, changes, keeps_nothing, read_real_link};
-use crate::tracee::{Call, Caller};
-use crate::{lock, seccomp};
 use landlock::Grant;
 pub use landlock::{Rules, Ruleset};
 use shared_temp::SharedTemp;

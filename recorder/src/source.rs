@@ -16,7 +16,7 @@
 
 #![allow(clippy::disallowed_methods)] // It reads real programs, not the engine's files.
 
-pub(crate) mod atomics;
+mod atomics;
 mod depth;
 mod exports;
 mod known;
@@ -32,6 +32,7 @@ use std::process::Command;
 use std::sync::{Arc, Mutex, OnceLock};
 
 pub use afterimage_disk::explain::user_frame;
+pub use atomics::atomic_offsets;
 
 use crate::lock;
 use crate::recording::Frame;
@@ -84,7 +85,6 @@ impl Sampler {
 
     /// For a program with another root: pairs of a path that it sees and the same path here. The first
     /// pair that fits counts.
-    #[doc(hidden)]
     pub fn translate_paths(&mut self, pairs: Vec<(PathBuf, PathBuf)>) {
         self.modules.translations = pairs;
     }

@@ -24,16 +24,17 @@ use std::process::{Command, ExitStatus};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use afterimage_syscalls::handover;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use rustix::process::{Pid, WaitOptions, waitpid};
 
 use crate::listener::Listener;
+use crate::lock;
 use crate::recording::End;
 use crate::sandbox::{SUPERVISOR_NAME, Sandbox};
 use crate::sys::{checked, close_others, is_readable_before, now};
-use crate::{handover, lock};
 pub(super) use namespaces::Namespaces;
 use reaper::Reaper;
 

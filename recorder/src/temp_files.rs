@@ -18,8 +18,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
-use afterimage_disk::__private::Remedy;
+use afterimage_disk::explain::Remedy;
 use afterimage_disk::recording::role;
+use afterimage_syscalls::changes::Change;
 use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps, mknodat, utimensat};
 use serde::{Deserialize, Serialize};
 
@@ -32,7 +33,6 @@ use crate::sandbox::Sandbox;
 use crate::scratch::access::is_root;
 use crate::scratch::remove_entry;
 use crate::tmpdir;
-use crate::tracee::changes::Change;
 
 /// A lock names its holder in no more bytes than this.
 const LOCK_LEN_MAX: u64 = 256;

@@ -320,7 +320,6 @@ impl Test {
 
     /// Runs the test. Returns whether it passed, and the report as text. It does not pass if the
     /// check fails after some crash, or if the test [is blind](TestReport::is_blind) or tested nothing.
-    #[doc(hidden)]
     pub fn run(&self) -> Result<(bool, String), TestError> {
         let (report, text) = self.report()?;
         let outcome = report.outcome(self.require_complete);

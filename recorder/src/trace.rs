@@ -26,6 +26,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::{Builder, JoinHandle};
 
+use afterimage_syscalls::filter;
+use afterimage_syscalls::seccomp::NO_SECCOMP;
 use rustix::fs::{IFlags, MemfdFlags, ioctl_getflags, ioctl_setflags, memfd_create};
 use rustix::process::Pid;
 
@@ -38,11 +40,8 @@ use crate::outside::Outside;
 use crate::recording::Detail;
 use crate::sandbox::Sandbox;
 use crate::scratch::remove_tree;
-use crate::seccomp::NO_SECCOMP;
 use crate::sys::variable;
-use crate::tmpdir;
-use crate::tracee::{filter, ptrace};
-use crate::{lock, mount};
+use crate::{lock, mount, ptrace, tmpdir};
 use mirror::{Mirror, Output, identity};
 use tracer::Tracer;
 

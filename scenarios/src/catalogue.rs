@@ -9,7 +9,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use afterimage_disk::__private::safe_line;
+use afterimage_disk::diagnostic::safe_line;
 
 use crate::cli::{self, CatalogueArgs};
 use crate::error::Error;

@@ -23,11 +23,7 @@ macro_rules! require {
 
 /// The path of the program `name`, if it is on the `PATH`.
 pub fn program(name: &str) -> Result<PathBuf, String> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path)
-        .map(|dir| dir.join(name))
-        .find(|candidate| candidate.is_file())
-        .ok_or_else(|| format!("`{name}` is not on the PATH"))
+    which::which(name).map_err(|_| format!("`{name}` is not on the PATH"))
 }
 
 /// Writes an executable file that can be run at once.

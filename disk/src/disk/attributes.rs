@@ -124,4 +124,13 @@ impl SimFs {
     pub(crate) fn change_attributes(&self, id: u64, change: impl FnOnce(&mut Attributes)) {
         self.disk.state().change_attributes(id, change);
     }
+
+    /// Moves back the modification time of what has this [`Entry::id`](super::Entry::id), if that time is known.
+    pub fn backdate(&self, id: u64, seconds: i64) {
+        self.change_attributes(id, |attributes| {
+            if let Some(stat) = &mut attributes.stat {
+                stat.mtime.0 = stat.mtime.0.saturating_sub(seconds);
+            }
+        });
+    }
 }

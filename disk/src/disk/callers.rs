@@ -3,8 +3,8 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::{OpRecord, SimFs};
-use crate::recording::origin::Origin;
-use crate::recording::stacks::Stacks;
+use crate::recording::Origin;
+use crate::recording::Stacks;
 
 #[derive(Debug, Clone, Default)]
 pub struct Callers(Arc<Mutex<Captured>>);

@@ -29,14 +29,14 @@
 
 mod allocate;
 mod attributes;
-pub(crate) mod callers;
+mod callers;
 mod commit;
 mod crash;
 mod crash_predictor;
 mod decay;
-pub(crate) mod entries;
-pub(crate) mod error;
-pub(crate) mod expiry;
+mod entries;
+mod error;
+mod expiry;
 mod failed_sync;
 mod fates;
 mod files;
@@ -47,35 +47,35 @@ mod image;
 mod image_hash;
 mod inode;
 mod inode_sync;
-pub(crate) mod inserted_sync;
+mod inserted_sync;
 mod keep;
 mod list;
-pub(crate) mod lost_errors;
+mod lost_errors;
 mod name_ops;
 mod names;
 mod op;
 mod open_file;
 mod operate;
 mod ops;
-pub(crate) mod page_cache;
+mod page_cache;
 mod paging;
 mod pending;
-pub(crate) mod preexisting;
+mod preexisting;
 mod process;
 mod profile;
 mod range_sync;
 mod reach;
 mod reach_file;
-pub(crate) mod report;
+mod report;
 mod resolve;
 mod rules;
 mod slots;
-pub(crate) mod spoil;
+mod spoil;
 mod state;
 mod text;
 mod tree;
 mod trigger;
-pub(crate) mod unverified;
+pub mod unverified;
 mod volumes;
 mod write_back;
 
@@ -87,23 +87,29 @@ use std::sync::Arc;
 
 use afterimage_fs::Fs;
 
+pub use crate::choices::Level;
 pub use allocate::Allocate;
 pub use attributes::{Attributes, Stat};
+pub use callers::Callers;
 pub use crash_predictor::CrashPredictor;
 pub use decay::{Damage, DamageKind};
-pub use entries::{Entry, Kind};
-pub use error::{is_fenced, is_injected, is_power_lost};
+pub use entries::{Entry, Kind, entries_at};
+pub use error::{has_failed_operation, is_fenced, is_injected, is_power_lost};
+pub use expiry::{AgeLimits, FLUSH_EVERY_US, date_operations, expire_changes};
 pub use fates::Fates;
+pub use inserted_sync::{SyncTarget, next_number};
 pub(crate) use keep::{Class, write_ranges};
 pub use keep::{Keep, OpId, Part, Unit};
+pub use lost_errors::lose_errors_on_close;
 pub use op::{CrashPoint, FaultKind, OpKind, OpOutcome, OpRecord};
 pub use open_file::OpenFile;
+pub use page_cache::{cached_len, pages_of_failed_syncs, write_buffered};
 pub(crate) use paging::{Extents, PagedIn, Pager};
+pub use preexisting::persist_entry;
 pub use process::Process;
 pub use profile::{FailedSync, FreshBlock, Growth, MetadataLog, NameOrder, Profile, Tear};
-pub use report::CrashReport;
-
-#[doc(hidden)]
+pub use report::{CrashReport, Effect, FateRow, power_cut_with_rows};
+pub use spoil::{Spoiled, saves_only_names};
 pub use text::VERB;
 pub(crate) use trigger::can_be_short;
 pub use trigger::{CrashTrigger, FailTrigger, Pattern};
@@ -121,11 +127,13 @@ pub struct SimFs {
 }
 
 impl SimFs {
-    pub(crate) fn allocated_bytes(&self) -> u64 {
+    /// The space that the disk's files take.
+    pub fn allocated_bytes(&self) -> u64 {
         self.disk.state().allocated() * image::SECTOR as u64
     }
 
-    pub(crate) fn deleted_open_files(&self) -> Vec<String> {
+    /// The last names of the deleted files that take space because they are still open.
+    pub fn deleted_open_files(&self) -> Vec<String> {
         self.disk.state().deleted_open_files()
     }
 

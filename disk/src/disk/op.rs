@@ -113,7 +113,6 @@ pub struct OpRecord {
 impl OpRecord {
     /// The name that it has given to a file. A new directory has none: asking whether one exists only
     /// saves its creation.
-    #[doc(hidden)]
     pub fn new_name(&self) -> Option<&str> {
         match self.kind {
             _ if self.outcome != OpOutcome::Ok => None,

@@ -5,8 +5,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use afterimage_fs::__private::{take_requested_range, write_synchronously};
-use afterimage_fs::{File, Inode, SyncMode};
+use afterimage_fs::{File, Inode, SyncMode, take_requested_range, write_synchronously};
 use rangemap::RangeSet;
 
 use super::image::{BLOCK, SECTOR, start_of};

@@ -39,7 +39,7 @@ pub struct CrashReport {
     pub torn: Vec<String>,
 }
 
-/// A line of [`CrashReport::fates`] as data, for which the released report can get no field.
+/// A line of [`CrashReport::fates`] as data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FateRow {
     pub kept: bool,

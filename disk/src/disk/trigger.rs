@@ -154,21 +154,8 @@ pub(crate) fn can_be_short(kind: OpKind, offset: u64, len: u64) -> bool {
 
 /// Whether `pattern`, in which `*` is any run of characters, matches all of `name`.
 fn glob(pattern: &str, name: &str) -> bool {
-    let Some((first, rest)) = pattern.split_once('*') else {
-        return pattern == name;
-    };
-    let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));
-    let Some(mut unmatched) = name.strip_prefix(first) else {
-        return false;
-    };
-    // The earliest match of each part leaves the most for those after it.
-    for part in middle.split('*') {
-        match unmatched.split_once(part) {
-            Some((_, after)) => unmatched = after,
-            None => return false,
-        }
-    }
-    unmatched.ends_with(last)
+    // No name has a NUL, so `?` stays an ordinary character.
+    wildmatch::WildMatchPattern::<'*', '\0'>::new(pattern).matches(name)
 }
 
 #[cfg(test)]

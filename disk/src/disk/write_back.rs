@@ -171,12 +171,11 @@ impl SimFs {
         self.disk.state().write_back(sectors_max);
     }
 
-    pub(crate) fn unsynced_bytes(&self) -> u64 {
+    pub fn unsynced_bytes(&self) -> u64 {
         (self.disk.state().pending_sectors() * SECTOR) as u64
     }
 
     /// Whether a power cut at this moment keeps or loses some changes only together.
-    #[doc(hidden)]
     pub fn has_batch(&self) -> bool {
         let state = self.disk.state();
         state.has_written_back

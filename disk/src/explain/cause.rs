@@ -2,20 +2,20 @@
 
 use std::sync::Arc;
 
-use super::crash::{Effect, FailedState};
+use super::crash::{EventEffect, FailedState};
 use super::events::Events;
 use super::places::Need;
 use super::rewrites::Rewrite;
 use super::timeline::Syncs;
 use crate::disk::Profile;
-use crate::recording::Scope;
+use crate::recording::SyncScope;
 
 #[derive(Debug, Clone)]
 pub(super) struct Cause {
     /// The failure with the smallest loss that does harm, at the first moment at which it does.
     pub smallest: FailedState,
     /// The lost effects that do the harm. A filesystem may lose later, unrelated ones with them.
-    pub blamed: Vec<Effect>,
+    pub blamed: Vec<EventEffect>,
     /// The syncs of earlier causes, which were in place in that failure.
     pub found_with: Syncs,
     /// The event that makes the loss harmful. `None`: the check fails before anything happened.
@@ -25,7 +25,7 @@ pub(super) struct Cause {
     /// again.
     pub needs: Vec<Need>,
     /// What must be synced, each with the event that the sync makes durable.
-    pub syncs: Vec<(Scope, usize)>,
+    pub syncs: Vec<(SyncScope, usize)>,
     /// Other syncs that prevent `smallest`. Those that prevent all failures are added to `syncs`.
     pub alternatives: Vec<SyncCandidate>,
     /// For a kill: the first crash point at which killing the process is harmless again.
@@ -46,7 +46,7 @@ pub(super) struct Cause {
 #[derive(Debug, Clone)]
 pub(super) struct SyncCandidate {
     pub needs: Vec<Need>,
-    pub scope: Scope,
+    pub scope: SyncScope,
     /// The event that the sync makes durable.
     pub event: usize,
 }
@@ -71,7 +71,7 @@ pub(super) enum Reason {
 }
 
 impl Cause {
-    pub fn new(failure: FailedState, blamed: Vec<Effect>, found_with: &Syncs) -> Self {
+    pub fn new(failure: FailedState, blamed: Vec<EventEffect>, found_with: &Syncs) -> Self {
         Cause {
             // `at` counts the events before the crash. The crash is as early as possible, so the
             // last of them is the fatal one.

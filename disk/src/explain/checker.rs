@@ -110,7 +110,6 @@ pub trait StateChecker: Sync {
 
     /// Called when a file fails while it is rewritten. The fix for that takes a second search, for
     /// which a checker with a time limit may want to keep time.
-    #[doc(hidden)]
     fn expect_second_search(&self) {}
 }
 

@@ -31,7 +31,7 @@ const RUN_MIN: usize = 16;
 
 /// The smallest change that a power cut can lose: one part of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Effect {
+pub struct EventEffect {
     /// An index into the recording's events.
     pub event: usize,
     pub part: Part,
@@ -74,12 +74,12 @@ pub struct Crash {
     /// The number of events before the crash.
     pub at: usize,
     /// The lost parts of events. Whatever is neither here nor in `lost_events` persists.
-    pub lost: BTreeSet<Effect>,
+    pub lost: BTreeSet<EventEffect>,
     /// Events that were lost as a whole.
     pub lost_events: BTreeSet<usize>,
     /// New sectors that show old bytes, as [`Part::Garbage`]. Any other part here stands for a
     /// write-back before the crash, in a form that is private.
-    pub garbage: BTreeSet<Effect>,
+    pub garbage: BTreeSet<EventEffect>,
 }
 
 impl Crash {
@@ -95,7 +95,7 @@ impl Crash {
     }
 
     /// Makes this effect go wrong: it is lost or, if it is garbage, it shows.
-    pub(super) fn add(&mut self, effect: Effect) {
+    pub(super) fn add(&mut self, effect: EventEffect) {
         match effect.part {
             Part::Garbage(_) => self.garbage.insert(effect),
             _ => self.lost.insert(effect),
@@ -103,7 +103,7 @@ impl Crash {
     }
 
     /// The same crash, except that these effects persist.
-    pub(super) fn keeping(&self, is_kept: impl Fn(Effect) -> bool) -> Self {
+    pub(super) fn keeping(&self, is_kept: impl Fn(EventEffect) -> bool) -> Self {
         let mut crash = self.clone();
         crash.lost.retain(|effect| !is_kept(*effect));
         crash.garbage.retain(|effect| !is_kept(*effect));
@@ -111,7 +111,7 @@ impl Crash {
     }
 
     /// The effects that are lost or show garbage.
-    pub(super) fn damage(&self) -> impl Iterator<Item = &Effect> {
+    pub(super) fn damage(&self) -> impl Iterator<Item = &EventEffect> {
         let garbage = self.garbage.iter().filter(|it| it.part.is_garbage());
         self.lost.iter().chain(garbage)
     }
@@ -120,17 +120,19 @@ impl Crash {
     pub(super) fn add_write_back(&mut self, it: WriteBack) -> Option<bool> {
         let code = u32::try_from(it.of.checked_mul(TARGETS.len())? + it.target).ok()?;
         let (event, part) = (it.event, Part::Sector(code));
-        Some(self.garbage.insert(Effect { event, part }))
+        Some(self.garbage.insert(EventEffect { event, part }))
     }
 
     pub(super) fn write_backs(&self) -> impl Iterator<Item = WriteBack> {
-        self.garbage.iter().filter_map(|&Effect { event, part }| {
-            let Part::Sector(code) = part else {
-                return None;
-            };
-            let (of, target) = (code as usize / TARGETS.len(), code as usize % TARGETS.len());
-            Some(WriteBack { event, target, of })
-        })
+        self.garbage
+            .iter()
+            .filter_map(|&EventEffect { event, part }| {
+                let Part::Sector(code) = part else {
+                    return None;
+                };
+                let (of, target) = (code as usize / TARGETS.len(), code as usize % TARGETS.len());
+                Some(WriteBack { event, target, of })
+            })
     }
 
     /// The events of which a part is lost or shows garbage.
@@ -146,14 +148,14 @@ impl Crash {
     /// The parts that are lost or show garbage, for each event that has any.
     pub(super) fn parts_by_event(&self) -> BTreeMap<usize, Vec<Part>> {
         let mut events: BTreeMap<usize, Vec<Part>> = BTreeMap::new();
-        for Effect { event, part } in self.damage() {
+        for EventEffect { event, part } in self.damage() {
             events.entry(*event).or_default().push(*part);
         }
         events
     }
 
     /// Whether this pending effect persists.
-    pub fn keeps(&self, effect: Effect) -> bool {
+    pub fn keeps(&self, effect: EventEffect) -> bool {
         match effect.part {
             Part::Garbage(_) => self.garbage.contains(&effect),
             _ => !self.lost.contains(&effect) && !self.lost_events.contains(&effect.event),
@@ -250,7 +252,7 @@ impl FromStr for Crash {
                 parts = next;
                 let lost = parse_parts(letter, indexes).filter(|lost| fits(lost.len()));
                 for part in lost.ok_or_else(bad)? {
-                    (first..=last).for_each(|event| crash.add(Effect { event, part }));
+                    (first..=last).for_each(|event| crash.add(EventEffect { event, part }));
                 }
             }
         }
@@ -325,7 +327,7 @@ mod tests {
         ) {
             let mut crash = Crash { lost_events, ..Crash::kill(profile, at) };
             for (event, part) in effects {
-                crash.add(Effect { event, part });
+                crash.add(EventEffect { event, part });
             }
             prop_assert_eq!(crash.to_string().parse::<Crash>(), Ok(crash));
         }

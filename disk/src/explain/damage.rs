@@ -10,7 +10,7 @@ use super::cause::Cause;
 use super::events::{Events, changes_content, parent};
 use super::timeline::{ReplayedDisk, Syncs, Timeline};
 use crate::disk::{Entry, Kind, Part, SimFs};
-use crate::recording::{FileNames, Op, Scope};
+use crate::recording::{FileNames, Op, SyncScope};
 
 const SECTOR: usize = 512;
 pub(super) const HALF_WRITTEN: &str = "is half written";
@@ -77,7 +77,7 @@ impl Damage<'_> {
         let mut path = self.events.step(event).path.clone();
         if let Op::Rename { from, to } = op {
             // A move to another directory, without a sync of the old one.
-            let old_dir = (Scope::Dir(parent(from).into()), event);
+            let old_dir = (SyncScope::Dir(parent(from).into()), event);
             if parent(from) != parent(to) && self.cause.syncs.contains(&old_dir) && self.has(from) {
                 return (from.as_str().into(), BACK);
             }

@@ -3,7 +3,7 @@
 use std::path::{Component, Path};
 
 use super::events::parent;
-use crate::recording::names::Paths;
+use crate::recording::Paths;
 use crate::recording::{Existing, FileId, FileNames, Node, Op, Recording};
 
 /// What a path leads to. It stays the same across renames.

@@ -3,10 +3,10 @@
 use std::ops::Range;
 use std::sync::OnceLock;
 
-use super::crash::{Crash, Effect, TARGETS, WriteBack};
+use super::crash::{Crash, EventEffect, TARGETS, WriteBack};
 use super::rewrites::Rewrites;
 use crate::disk::{Part, Volume};
-use crate::recording::{FileId, Op, Outline, Recording, Scope, Step};
+use crate::recording::{FileId, Op, Outline, OutlineStep, Recording, SyncScope};
 
 pub(super) const SECTOR: u64 = 512;
 
@@ -49,7 +49,7 @@ impl<'a> Events<'a> {
         *self.disks.get(event)?
     }
 
-    pub fn step(&self, event: usize) -> &Step {
+    pub fn step(&self, event: usize) -> &OutlineStep {
         &self.outline.steps[event]
     }
 
@@ -84,7 +84,7 @@ impl<'a> Events<'a> {
 
     /// Whether `effect` is a sector that `crash` keeps from a later write. Its loss does not show
     /// then, because a sector is written as a whole.
-    pub fn is_overwritten(&self, effect: Effect, crash: &Crash) -> bool {
+    pub fn is_overwritten(&self, effect: EventEffect, crash: &Crash) -> bool {
         let sectors = |event| {
             let (file, bytes) = self.written(event)?;
             Some((file, bytes.start / SECTOR..bytes.end.div_ceil(SECTOR)))
@@ -98,7 +98,7 @@ impl<'a> Events<'a> {
             sectors(event).is_some_and(|(other, later)| {
                 other == file && later.contains(&sector) && {
                     let part = Part::Sector((sector - later.start) as u32);
-                    !crash.lost.contains(&Effect { event, part })
+                    !crash.lost.contains(&EventEffect { event, part })
                 }
             })
         })
@@ -106,43 +106,48 @@ impl<'a> Events<'a> {
 
     /// The files or directories to sync so that an effect (a name, length or sector that an event
     /// changed) is durable. A move between two directories gives both, the new one first.
-    pub fn scopes(&self, event: usize, part: Part) -> Vec<Scope> {
+    pub fn scopes(&self, event: usize, part: Part) -> Vec<SyncScope> {
         let op = self.op(event);
         if part != Part::Name {
-            return op.file().map(Scope::File).into_iter().collect();
+            return op.file().map(SyncScope::File).into_iter().collect();
         }
         let mut dirs = vec![parent(&self.step(event).path)];
         if let Op::Rename { from, .. } | Op::Exchange { a: from, .. } = op {
             dirs.push(parent(from));
             dirs.dedup();
         }
-        dirs.into_iter().map(|dir| Scope::Dir(dir.into())).collect()
+        dirs.into_iter()
+            .map(|dir| SyncScope::Dir(dir.into()))
+            .collect()
     }
 
     /// The sync that does what this write-back does. `None` if the events have no such target.
-    pub fn sync_of(&self, WriteBack { event, target, of }: WriteBack) -> Option<(usize, Scope)> {
+    pub fn sync_of(
+        &self,
+        WriteBack { event, target, of }: WriteBack,
+    ) -> Option<(usize, SyncScope)> {
         let file = self.recording.events.get(of)?.op.file();
         let mut dirs = self.scopes(of, Part::Name).into_iter();
         Some(match TARGETS[target] {
-            'f' => (event, Scope::File(file?)),
+            'f' => (event, SyncScope::File(file?)),
             'd' => (event, dirs.next()?),
             'o' => (event, dirs.nth(1)?),
             _ => {
                 let last = [self.recording.events.get(event)?.op.page()?].into();
                 let start = self.recording.written_back_with(event).start;
-                (start, Scope::Pages { file: file?, last })
+                (start, SyncScope::Pages { file: file?, last })
             }
         })
     }
 
     /// Whether a sync of this scope makes any part of the event durable.
-    pub fn is_covered(&self, event: usize, scope: &Scope) -> bool {
+    pub fn is_covered(&self, event: usize, scope: &SyncScope) -> bool {
         let op = self.op(event);
         match scope {
-            Scope::File(file) | Scope::Pages { file, .. } => {
+            SyncScope::File(file) | SyncScope::Pages { file, .. } => {
                 changes_content(op) && op.file() == Some(*file)
             }
-            Scope::Dir(_) => changes_name(op) && self.scopes(event, Part::Name).contains(scope),
+            SyncScope::Dir(_) => changes_name(op) && self.scopes(event, Part::Name).contains(scope),
         }
     }
 }

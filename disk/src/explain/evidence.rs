@@ -125,7 +125,7 @@ impl Teller<'_> {
     fn remark(&self, found: &Finding, event: usize, fate: Option<EventFate>) -> &'static str {
         let op = &self.recording.events[event].op;
         let part = Part::Size;
-        let keeps_length = found.crash.keeps(super::Effect { event, part });
+        let keeps_length = found.crash.keeps(super::EventEffect { event, part });
         match found.lost.iter().find(|loss| loss.event == event) {
             Some(_) if !matches!(op, Op::Write { .. }) => "not synced, and lost",
             Some(loss) if loss.state == HALF_WRITTEN => "only a part reaches the disk",

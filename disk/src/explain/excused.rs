@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::checker::Verdict;
-use super::crash::{Crash, Effect, FailedState, StateKey};
+use super::crash::{Crash, EventEffect, FailedState, StateKey};
 use super::events::Events;
 use super::timeline::ReplayedDisk;
 use super::verdicts::Verdicts;
@@ -152,7 +152,7 @@ impl<'a> Excused<'a> {
 
     /// Whether the failure belongs to a known one that no sync prevents. A sync might prevent this
     /// state, but a crash in the same update would still fail.
-    pub fn is_part_of_known(&self, crash: &Crash, blamed: &[Effect]) -> bool {
+    pub fn is_part_of_known(&self, crash: &Crash, blamed: &[EventEffect]) -> bool {
         if self.is_in_kill_window(crash.at) || self.has_loss(crash) {
             return true;
         }
@@ -177,8 +177,8 @@ impl<'a> Excused<'a> {
 
     /// Whether a record was appended in several writes, and only a later one persisted: say its
     /// body, without its header.
-    fn is_torn_end(&self, lost: &[Effect], fatal: usize) -> bool {
-        let is_of_record = |effect: &Effect| {
+    fn is_torn_end(&self, lost: &[EventEffect], fatal: usize) -> bool {
+        let is_of_record = |effect: &EventEffect| {
             let [lost, last] = [effect.event, fatal].map(|event| self.events.written(event));
             lost.zip(last).is_some_and(|((file, lost), (same, last))| {
                 file == same && lost.start <= last.start
@@ -223,7 +223,7 @@ impl<'a> Excused<'a> {
             let earlier = events.iter().filter(|event| Some(*event) < of_loss.first());
             let mut parts = earlier.flat_map(|event| PARTS.map(|class| (*event, class)));
             !parts.any(|(event, class)| {
-                let is_part = |lost: Effect| lost.event == event && lost.part.class() == class;
+                let is_part = |lost: EventEffect| lost.event == event && lost.part.class() == class;
                 let less = crash.keeping(is_part);
                 less != *crash
                     && predictor.image(&less) != state.image

@@ -12,8 +12,8 @@ use super::damage::{Loss, losses};
 use super::events::{Events, changes_content, changes_name, parent};
 use super::timeline::{Syncs, Timeline};
 use crate::disk::Profile;
-use crate::recording::origin::Origin;
-use crate::recording::{Op, Outline, Recording, Scope, role};
+use crate::recording::Origin;
+use crate::recording::{Op, Outline, Recording, SyncScope, role};
 
 /// How many events after the fatal one are searched for the program's own sync.
 const LATE_SYNC_WINDOW: usize = 5_000;
@@ -171,7 +171,7 @@ impl Finding {
         all_syncs: &Syncs,
     ) -> io::Result<Self> {
         // A sync that was added for another cause may also meet a need of this one.
-        let meets_a_need = |(place, scope): &&(usize, Scope)| {
+        let meets_a_need = |(place, scope): &&(usize, SyncScope)| {
             let mut needs = cause.needs.iter().filter(|need| need.scope == *scope);
             needs.any(|need| {
                 need.added_before == *place || need.after < *place && *place <= need.before
@@ -225,23 +225,23 @@ impl Finding {
 
 /// Describes the sync of `scope` that must make `event` durable before the event `before`. It has
 /// to come after the last change in between that it covers.
-fn missing_sync(events: &Events<'_>, scope: &Scope, event: usize, before: usize) -> Missing {
+fn missing_sync(events: &Events<'_>, scope: &SyncScope, event: usize, before: usize) -> Missing {
     let covers = |event: &usize| events.is_covered(*event, scope);
     Missing {
         path: match scope {
-            Scope::File(_) | Scope::Pages { .. } => events.step(event).path.clone(),
-            Scope::Dir(path) => path.clone(),
+            SyncScope::File(_) | SyncScope::Pages { .. } => events.step(event).path.clone(),
+            SyncScope::Dir(path) => path.clone(),
         },
-        dir: matches!(scope, Scope::Dir(_)),
-        pages: matches!(scope, Scope::Pages { .. }),
+        dir: matches!(scope, SyncScope::Dir(_)),
+        pages: matches!(scope, SyncScope::Pages { .. }),
         after: (event..before).rfind(covers).unwrap_or(event),
         before,
     }
 }
 
 /// The program's own sync of a file, if it came before the write and after the last promise.
-fn early_own_sync(events: &Events<'_>, (scope, event): &(Scope, usize)) -> Option<usize> {
-    let Scope::File(lost_file) = scope else {
+fn early_own_sync(events: &Events<'_>, (scope, event): &(SyncScope, usize)) -> Option<usize> {
+    let SyncScope::File(lost_file) = scope else {
         return None;
     };
     let op = |event: &usize| events.op(*event);

@@ -63,7 +63,7 @@ impl Fixes {
 
     /// Says whether the verification has passed over failures that the checker suppresses.
     #[must_use]
-    pub fn with_suppressed(mut self, has_suppressed: bool) -> Self {
+    fn with_suppressed(mut self, has_suppressed: bool) -> Self {
         if let Some(verified) = &mut self.verified {
             verified.has_suppressed = has_suppressed;
         }

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::io;
 
 use super::cause::{Cause, needs_on};
-use super::crash::{Crash, Effect};
+use super::crash::{Crash, EventEffect};
 use super::events::Events;
 use super::places::{Need, syncs_for};
 use super::timeline::{ReplayedDisk, Syncs};
@@ -75,7 +75,7 @@ fn same_loss(events: &Events<'_>, moment: &ReplayedDisk, cause: &Cause) -> Optio
         return (predictor.image(&crash) == cause.smallest.state.image).then_some(crash);
     }
     let blamed = BTreeSet::from_iter(cause.blamed.iter().map(|effect| effect.event));
-    let is_blamed = |effect: Effect| blamed.contains(&effect.event);
+    let is_blamed = |effect: EventEffect| blamed.contains(&effect.event);
     // A journal loses a change only with the later ones. The fatal step has to persist, though.
     let later = *blamed.first()?..events.last_step(&cause.smallest.crash).start;
     let forced: [&[Class]; 3] = [
@@ -85,7 +85,7 @@ fn same_loss(events: &Events<'_>, moment: &ReplayedDisk, cause: &Cause) -> Optio
     ];
     forced.into_iter().find_map(|classes| {
         let is_forced =
-            |it: Effect| later.contains(&it.event) && classes.contains(&it.part.class());
+            |it: EventEffect| later.contains(&it.event) && classes.contains(&it.part.class());
         let mut crash = moment.kill();
         let pending = predictor.effects.iter().filter(|it| !it.part.is_garbage());
         (crash.lost).extend(pending.filter(|it| is_blamed(**it) || is_forced(**it)));

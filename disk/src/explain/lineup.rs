@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use super::checker::Verdict;
-use super::crash::{Crash, Effect, FailedState, StateKey};
+use super::crash::{Crash, EventEffect, FailedState, StateKey};
 use super::states::{Cap, Choices};
 use super::timeline::{Predictor, ReplayedDisk};
 use super::verdicts::Verdicts;
@@ -61,7 +61,7 @@ pub(super) struct Candidate {
 struct CrashPoint {
     moment: ReplayedDisk,
     units: Vec<Unit>,
-    effects: Vec<Effect>,
+    effects: Vec<EventEffect>,
 }
 
 impl Candidate {

@@ -7,8 +7,8 @@ use super::events::{Events, parent};
 use super::places::Need;
 use super::teller::frame_of;
 use crate::disk::Part;
-use crate::recording::origin::Origin;
-use crate::recording::{FileNames, Scope, role};
+use crate::recording::Origin;
+use crate::recording::{FileNames, SyncScope, role};
 
 /// Two causes share it if the program does the same in both places, whatever its files are called.
 /// Each path is a [`role`]: `wal-1` becomes `wal-*`.
@@ -49,7 +49,7 @@ impl MergeKey {
                 origin(event).call_site().join("\n"),
             )
         };
-        if origin(*lost).calls().is_empty() || matches!(scope, Scope::Pages { .. }) {
+        if origin(*lost).calls().is_empty() || matches!(scope, SyncScope::Pages { .. }) {
             return keys;
         }
         let dir = events
@@ -98,12 +98,12 @@ impl MergeKey {
         let is_half_done = matches!(cause.reason, Reason::Torn | Reason::InPlace);
         let fatal = cause.fatal.filter(|_| !is_half_done).map(site);
         match cause.syncs.first() {
-            Some((Scope::Dir(dir), event)) => MergeKey::Entry(role(dir), site(*event)),
-            Some((scope @ (Scope::File(file) | Scope::Pages { file, .. }), event)) => {
+            Some((SyncScope::Dir(dir), event)) => MergeKey::Entry(role(dir), site(*event)),
+            Some((scope @ (SyncScope::File(file) | SyncScope::Pages { file, .. }), event)) => {
                 // The name that the file has by then: a temporary one may be random letters.
                 let path = FileNames::at(events.recording(), cause.smallest.crash.at).last(*file);
                 match scope {
-                    Scope::File(_) => MergeKey::Data(role(&path), site(*event), fatal),
+                    SyncScope::File(_) => MergeKey::Data(role(&path), site(*event), fatal),
                     _ => MergeKey::Pages(role(&path), site(*event), fatal),
                 }
             }

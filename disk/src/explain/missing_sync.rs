@@ -6,7 +6,7 @@ use std::io;
 use std::ops::ControlFlow;
 
 use super::cause::{Cause, Reason, SyncCandidate};
-use super::crash::{Crash, Effect};
+use super::crash::{Crash, EventEffect};
 use super::events::Events;
 use super::excused::Excused;
 use super::places::{Need, needs_between_pages, needs_everywhere, syncs_for};
@@ -14,7 +14,7 @@ use super::timeline::Timeline;
 use super::verdicts::Verdicts;
 use super::walker::Walker;
 use crate::disk::Part;
-use crate::recording::{FileId, Scope};
+use crate::recording::{FileId, SyncScope};
 
 pub(super) struct SyncTrial<'t> {
     events: &'t Events<'t>,
@@ -72,8 +72,8 @@ impl<'t> SyncTrial<'t> {
 
     /// The unsynced data of the files whose entries are lost, if its loss fails too. That may count
     /// as a repeat, and a sync of the directory would then seem to be enough.
-    fn data_of_new_files(&self, cause: &Cause) -> io::Result<Vec<Effect>> {
-        let file = |effect: &Effect| self.events.op(effect.event).file();
+    fn data_of_new_files(&self, cause: &Cause) -> io::Result<Vec<EventEffect>> {
+        let file = |effect: &EventEffect| self.events.op(effect.event).file();
         let names = cause.blamed.iter().filter(|it| it.part == Part::Name);
         let files = BTreeSet::from_iter(names.filter_map(file));
         let Crash { profile, at, .. } = cause.smallest.crash;
@@ -91,7 +91,12 @@ impl<'t> SyncTrial<'t> {
 
     /// Tries each sync that would save one of `lost` before the event `deadline`, then all of them
     /// together. If that prevents the failure, stores the syncs in `cause`.
-    fn look_for_sync(&self, cause: &mut Cause, deadline: usize, lost: &[Effect]) -> io::Result<()> {
+    fn look_for_sync(
+        &self,
+        cause: &mut Cause,
+        deadline: usize,
+        lost: &[EventEffect],
+    ) -> io::Result<()> {
         let candidates = self.candidates(deadline, lost)?;
         let crash = [cause.smallest.crash.clone()];
         let mut helpful = Vec::new();
@@ -116,7 +121,7 @@ impl<'t> SyncTrial<'t> {
     }
 
     /// One sync for each file or directory that lost something, the latest loss first.
-    fn candidates(&self, fatal: usize, lost: &[Effect]) -> io::Result<Vec<SyncCandidate>> {
+    fn candidates(&self, fatal: usize, lost: &[EventEffect]) -> io::Result<Vec<SyncCandidate>> {
         let mut candidates: Vec<SyncCandidate> = Vec::new();
         for effect in lost.iter().rev() {
             // A move between directories has two scopes: the new directory and the old one.
@@ -147,7 +152,7 @@ impl<'t> SyncTrial<'t> {
             .walk(&syncs_for(self.known), 0..end, |moment| {
                 if ahead.peek().is_some_and(|need| need.before == moment.at) {
                     let effects = moment.pending().into_iter();
-                    let unsynced: BTreeSet<Scope> = effects
+                    let unsynced: BTreeSet<SyncScope> = effects
                         .flat_map(|effect| self.events.scopes(effect.event, effect.part))
                         .collect();
                     while let Some(need) = ahead.next_if(|need| need.before == moment.at) {

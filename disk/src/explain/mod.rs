@@ -45,14 +45,14 @@ mod damage;
 mod data;
 mod diagnosis;
 mod disks;
-pub(crate) mod entries;
+mod entries;
 mod events;
 mod evidence;
 mod excused;
 mod fates;
 mod file_changes;
 mod finding;
-pub(crate) mod fixes;
+mod fixes;
 mod headline;
 mod hidden;
 mod inert;
@@ -62,15 +62,15 @@ mod merge;
 mod merge_key;
 mod missing_sync;
 mod new_directory;
-pub(crate) mod outcome;
+mod outcome;
 mod passes;
 mod patterns;
 mod places;
 mod probes;
 mod quotes;
 mod refine;
-pub(crate) mod remedy;
-pub(crate) mod replacement;
+mod remedy;
+mod replacement;
 mod replay;
 mod rewrites;
 mod run;
@@ -82,8 +82,8 @@ mod tally;
 mod teller;
 #[cfg(test)]
 mod tests;
-pub(crate) mod text;
-pub(crate) mod timeline;
+mod text;
+mod timeline;
 mod verdicts;
 mod walker;
 mod workers;
@@ -96,18 +96,18 @@ use crate::shard::Shard;
 pub use checker::{CheckError, CheckRequest, SearchError, StateChecker, Verdict};
 pub use checkpoint::Checkpoint;
 pub use coverage::{Coverage, GapClass};
-pub use crash::{Crash, Effect};
+pub use crash::{Crash, EventEffect};
 pub use damage::Loss;
+pub use entries::{destination, is_within};
 pub use finding::{Finding, Kind, Missing};
-pub use outcome::{SearchOutcome, explain, resume_search, search_recording};
-#[doc(hidden)]
+pub use fixes::Fixes;
+pub use outcome::{SearchOutcome, explain, resume_search, search_recording, suppressed_images};
 pub use quotes::kind_of;
-#[doc(hidden)]
+pub use remedy::{Remedy, is_named_like_a_lock};
+pub use replacement::abandoned_rewrite;
 pub use teller::user_frame;
-#[doc(hidden)]
-pub use text::Report;
-#[doc(hidden)]
-pub use timeline::CrashState;
+pub use text::{Report, groups};
+pub use timeline::{CrashState, pending_before};
 
 /// Checks the files that a crash left, for [`explain`]. See also [`StateChecker`].
 pub trait CrashChecker: Sync {

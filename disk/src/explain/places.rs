@@ -6,11 +6,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::crash::Effect;
+use super::crash::EventEffect;
 use super::events::Events;
 use super::timeline::Syncs;
-use crate::recording::origin::Origin;
-use crate::recording::{FileId, Recording, Scope};
+use crate::recording::Origin;
+use crate::recording::{FileId, Recording, SyncScope};
 
 /// See [`needs_everywhere`].
 const KINDS_OF_FILES_MIN: usize = 3;
@@ -18,7 +18,7 @@ const KINDS_OF_FILES_MIN: usize = 3;
 /// A sync of `scope` that must come between the events with the indexes `after` and `before`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Need {
-    pub scope: Scope,
+    pub scope: SyncScope,
     pub after: usize,
     pub before: usize,
     /// Where the search puts the sync: before this event, right after the last one that it covers.
@@ -36,7 +36,7 @@ impl Need {
         }
     }
 
-    pub fn at_deadline(&self) -> (usize, Scope) {
+    pub fn at_deadline(&self) -> (usize, SyncScope) {
         (self.before, self.scope.clone())
     }
 }
@@ -70,7 +70,7 @@ pub(super) fn syncs_for<'a>(needs: impl IntoIterator<Item = &'a Need>) -> Syncs 
 /// names no longer matter. Otherwise each file of a tree would be diagnosed by itself.
 pub(super) fn needs_everywhere(
     events: &Events<'_>,
-    lost: Effect,
+    lost: EventEffect,
     scope_index: usize,
     fatal: usize,
     known: &[Need],
@@ -101,7 +101,7 @@ pub(super) fn needs_everywhere(
     };
     // The syncs that are due before the next event like `fatal`. Each is `(after, last)`: the
     // latest event like `lost` in its scope, and the last event of any shape that it covers.
-    let mut waiting: BTreeMap<Scope, (usize, usize)> = BTreeMap::new();
+    let mut waiting: BTreeMap<SyncScope, (usize, usize)> = BTreeMap::new();
     let mut needs = Vec::new();
     for event in 0..events.len() {
         // Up to `fatal`, losing `lost` does no harm: similar events in between need no sync.
@@ -149,7 +149,7 @@ pub(super) fn needs_between_pages(
         let pages = recording.written_back_with(next);
         if pages.clone().any(must_come_first) && pages.clone().any(is_last) {
             needs.push(Need {
-                scope: Scope::Pages {
+                scope: SyncScope::Pages {
                     file,
                     last: last.clone(),
                 },

@@ -12,7 +12,7 @@ use std::rc::Rc;
 
 use super::Options;
 use super::checker::StateChecker;
-use super::crash::Effect;
+use super::crash::EventEffect;
 use super::disks::on_each_disk;
 use super::events::{Events, SECTOR};
 use super::states::{Choices, Pending, SinceLast, sectors, without};
@@ -74,7 +74,7 @@ impl Probe {
                 return Choices { choices, cap: None };
             }
         };
-        let is_lost = |Effect { event, .. }: Effect| {
+        let is_lost = |EventEffect { event, .. }: EventEffect| {
             let is_write = matches!(events.op(event), Op::Write { .. });
             event < lost_before && (is_write || self.damage != Damage::Writes)
         };

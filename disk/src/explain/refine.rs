@@ -12,7 +12,7 @@ use super::shrink::smallest;
 use super::timeline::Syncs;
 use super::walker::{Subject, Walk, Walker};
 use crate::disk::Profile;
-use crate::recording::Scope;
+use crate::recording::SyncScope;
 
 /// How often the deadlines of a cause are moved at most.
 const MOVES_MAX: usize = 8;
@@ -140,7 +140,7 @@ impl<'r, 'a> Refiner<'r, 'a> {
             while let Some(mut need) = self.causes[index].needs.get(next).cloned() {
                 let is_explained = fatal.is_none_or(|fatal| need.before <= fatal)
                     && syncs.iter().any(|(scope, _)| *scope == need.scope);
-                let is_other_file = matches!(need.scope, Scope::File(_))
+                let is_other_file = matches!(need.scope, SyncScope::File(_))
                     && self.subject.events.step(need.after).path != path;
                 if is_explained || is_other_file != of_others || !is_acknowledgement && !of_others {
                     next += 1;
@@ -175,7 +175,7 @@ impl<'r, 'a> Refiner<'r, 'a> {
     pub fn move_deadlines(&mut self) -> io::Result<()> {
         for index in 0..self.causes.len() {
             let needs = &self.causes[index].needs;
-            let is_page = |need: &Need| matches!(need.scope, Scope::Pages { .. });
+            let is_page = |need: &Need| matches!(need.scope, SyncScope::Pages { .. });
             if needs.iter().any(is_page) {
                 continue;
             }

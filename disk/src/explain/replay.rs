@@ -11,7 +11,7 @@ use super::crash::{Crash, TARGETS, WriteBack};
 use super::events::Events;
 use super::timeline::{ReplayedDisk, Syncs, Timeline};
 use crate::disk::Part;
-use crate::recording::Scope;
+use crate::recording::SyncScope;
 
 pub(super) fn replayable(events: &Events<'_>, cause: &Cause) -> io::Result<Crash> {
     let mut crash = cause.smallest.crash.clone();
@@ -48,13 +48,17 @@ pub(super) fn replayable(events: &Events<'_>, cause: &Cause) -> io::Result<Crash
     Ok(crash)
 }
 
-fn add_write_backs(events: &Events<'_>, crash: &mut Crash, sync: &(usize, Scope)) -> Option<()> {
+fn add_write_backs(
+    events: &Events<'_>,
+    crash: &mut Crash,
+    sync: &(usize, SyncScope),
+) -> Option<()> {
     let (event, scope) = (sync.0, &sync.1);
     let pages = events.recording().written_back_with(event);
     let is_in_dir = |of| events.scopes(of, Part::Name).contains(scope);
     let of = (0..pages.end).rfind(|of| events.is_covered(*of, scope) || is_in_dir(*of))?;
     let is_sync = |it: &WriteBack| match (events.sync_of(*it), scope) {
-        (Some((_, Scope::Pages { last: page, .. })), Scope::Pages { last, .. }) => {
+        (Some((_, SyncScope::Pages { last: page, .. })), SyncScope::Pages { last, .. }) => {
             page.is_subset(last)
         }
         (other, _) => other.as_ref() == Some(sync),

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::io;
 
 use super::cause::Cause;
-use super::crash::{Crash, Effect, FailedState};
+use super::crash::{Crash, EventEffect, FailedState};
 use super::excused::Excused;
 use super::timeline::{ReplayedDisk, Syncs, Timeline};
 use super::walker::{Subject, Walker};
@@ -82,7 +82,7 @@ impl Shrinker<'_> {
         let mut predictor = moment.predictor();
         let first =
             BTreeSet::from_iter(failure.crash.damaged_events().into_iter().take(EVENTS_MAX));
-        let mut keep_if_unseen = |is_kept: &dyn Fn(Effect, &Crash) -> bool| {
+        let mut keep_if_unseen = |is_kept: &dyn Fn(EventEffect, &Crash) -> bool| {
             let less = failure.crash.keeping(|it| is_kept(it, &failure.crash));
             if less != failure.crash && predictor.image(&less) == failure.state.image {
                 failure.crash = less;
@@ -99,7 +99,7 @@ impl Shrinker<'_> {
     }
 
     /// The lost effects without which the check passes even on a disk that keeps no order.
-    fn blame(&self, crash: &Crash) -> io::Result<Vec<Effect>> {
+    fn blame(&self, crash: &Crash) -> io::Result<Vec<EventEffect>> {
         let mut needed = crash.damaged_events();
         if needed.len() > 1 && crash.profile != self.subject.unordered.profile {
             let moment = self.subject.unordered.moment(self.syncs, crash.at)?;
@@ -143,7 +143,11 @@ impl Shrinker<'_> {
     }
 
     /// Moves the crash to the first moment at which this loss makes the checker fail.
-    fn move_to_first_moment(&self, failure: &mut FailedState, blamed: &[Effect]) -> io::Result<()> {
+    fn move_to_first_moment(
+        &self,
+        failure: &mut FailedState,
+        blamed: &[EventEffect],
+    ) -> io::Result<()> {
         // The check fails at `high`. Before `low` it does not, or not everything in the loss had
         // happened yet, or the options allow no crash (`safe_events`). To lose all of the last
         // event is the same as a crash before it, so that moment is always tried.

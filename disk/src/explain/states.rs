@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Strategy;
-use super::crash::Effect;
+use super::crash::EventEffect;
 use super::events::{Events, SECTOR};
 use super::timeline::Predictor;
 use crate::choices::{EXHAUSTIVE_MAX, Level, Limits, choices, group_count};
@@ -40,7 +40,7 @@ pub(super) struct Pending<'a> {
     pub events: &'a Events<'a>,
     pub units: &'a [Unit],
     /// The index of the event that the unit comes from, and which part of the event it is.
-    pub effects: &'a [Effect],
+    pub effects: &'a [EventEffect],
     /// With these, a level skips choices that repeat a state: see [`choices`].
     pub places: Option<&'a [u32]>,
 }

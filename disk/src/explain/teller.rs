@@ -1,10 +1,10 @@
 //! What the wording of a finding starts from: the names of events, and the state of the files.
 
-use super::crash::Effect;
+use super::crash::EventEffect;
 use super::events::changes_content;
 use super::finding::Finding;
 use crate::disk::Part;
-use crate::recording::origin::Origin;
+use crate::recording::Origin;
 use crate::recording::{Frame, Op, Outline, Recording, named};
 
 /// Puts findings, and the events of their recording, into words.
@@ -70,7 +70,7 @@ impl<'a> Teller<'a> {
             _ => None,
         };
         if let Some(((part, state), event)) = destroyed.zip(found.fatal)
-            && found.crash.keeps(Effect { event, part })
+            && found.crash.keeps(EventEffect { event, part })
             && let path = &*self.outline.steps[event].path
             && !states.iter().any(|(other, _)| *other == path)
         {

@@ -6,7 +6,7 @@ use super::passes::{PassLog, Stage, stages};
 use super::timeline::{Syncs, Timeline};
 use super::walker::{Subject, Walk, Walker};
 use super::*;
-use crate::recording::{Recording, Scope, Tape};
+use crate::recording::{Recording, SyncScope, Tape};
 use afterimage_fs::Fs;
 
 /// `b` must not exist without `a`.
@@ -76,7 +76,7 @@ fn a_diagnosis_finds_the_first_moment_and_the_sync_and_repeats_are_merged() {
         let cause = diagnose(walker, &late, &[]).unwrap().unwrap();
         assert_eq!(cause.smallest.crash.to_string(), "3-0n@btrfs");
         assert_eq!(cause.reason, Reason::OneSyncMissing);
-        assert_eq!(cause.syncs, [(Scope::Dir("".into()), 0)]);
+        assert_eq!(cause.syncs, [(SyncScope::Dir("".into()), 0)]);
         let mut again = cause.clone();
         again.smallest.message = "other words".to_owned();
         let found = merge::findings(walker.subject(), vec![cause, again]).unwrap();

@@ -17,7 +17,7 @@ use super::sqlite::Databases;
 use super::teller::Teller;
 use crate::diagnostic::{Diagnostic, Topic, render_all};
 use crate::numbers::plural;
-use crate::recording::origin::Origin;
+use crate::recording::Origin;
 use crate::recording::{Op, Recording, named, role};
 
 /// How many files or source lines a finding names.

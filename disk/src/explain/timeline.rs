@@ -7,13 +7,13 @@ use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::ops::{ControlFlow, Range};
 
-use super::crash::{Crash, Effect};
+use super::crash::{Crash, EventEffect};
 use super::events::Events;
 use crate::disk::{CrashPredictor, Fates, Keep, Part, Profile, SimFs, Unit};
-use crate::recording::{Op, Player, Recording, Scope, prepare};
+use crate::recording::{Op, Player, Recording, SyncScope, prepare};
 
 /// Syncs to add to a recording, each right before the event with this number.
-pub(super) type Syncs = BTreeSet<(usize, Scope)>;
+pub(super) type Syncs = BTreeSet<(usize, SyncScope)>;
 
 #[derive(Clone)]
 pub(super) struct Timeline<'a> {
@@ -101,7 +101,7 @@ impl<'a> Timeline<'a> {
             let mut last_pages = BTreeSet::new();
             while let Some((_, scope)) = syncs.next_if(|(before, _)| *before <= at) {
                 match scope {
-                    Scope::Pages { last, .. } => {
+                    SyncScope::Pages { last, .. } => {
                         page_syncs.push(scope);
                         last_pages.extend(last.iter().copied().map(Some));
                     }
@@ -193,7 +193,7 @@ impl ReplayedDisk {
     }
 
     /// The crash that keeps each of the pending effects whose `kept` is true.
-    pub fn crash_of(&self, effects: &[Effect], kept: &[bool]) -> Crash {
+    pub fn crash_of(&self, effects: &[EventEffect], kept: &[bool]) -> Crash {
         let mut crash = self.kill();
         for (effect, kept) in effects.iter().zip(kept) {
             // Garbage, a new sector that shows the old bytes of its block, goes wrong if kept.
@@ -214,11 +214,11 @@ impl ReplayedDisk {
     }
 
     /// Translates units to effects. Both name the smallest thing that a crash keeps or loses: a
-    /// `Unit` by the disk's operation number (from 1), an `Effect` by the index of the event.
-    pub fn effects(&self, units: &[Unit]) -> Vec<Effect> {
+    /// `Unit` by the disk's operation number (from 1), an `EventEffect` by the index of the event.
+    pub fn effects(&self, units: &[Unit]) -> Vec<EventEffect> {
         let effect = |unit: &Unit| {
             assert!(unit.op.boot == 0, "one process made the recording");
-            Effect {
+            EventEffect {
                 event: self.origins[unit.op.n as usize - 1].event,
                 part: unit.part,
             }
@@ -238,7 +238,7 @@ impl ReplayedDisk {
     }
 
     /// The effects that are not durable yet.
-    pub fn pending(&self) -> Vec<Effect> {
+    pub fn pending(&self) -> Vec<EventEffect> {
         self.effects(&self.disk.pending())
     }
 
@@ -248,7 +248,7 @@ impl ReplayedDisk {
         let (mut loss, part) = (crash.clone(), Part::Size);
         for effect in self.pending() {
             if matches!(effect.part, Part::PartialSize(_))
-                && crash.lost.contains(&Effect { part, ..effect })
+                && crash.lost.contains(&EventEffect { part, ..effect })
             {
                 loss.add(effect);
             }
@@ -282,7 +282,7 @@ impl ReplayedDisk {
 pub(super) struct Predictor {
     pub disk: CrashPredictor,
     /// One for each of the disk's pending units.
-    pub effects: Vec<Effect>,
+    pub effects: Vec<EventEffect>,
 }
 
 impl Predictor {
@@ -304,6 +304,6 @@ impl Predictor {
 }
 
 /// What a power cut may lose at the moment of this crash.
-pub fn pending_before(recording: &Recording, crash: &Crash) -> io::Result<Vec<Effect>> {
+pub fn pending_before(recording: &Recording, crash: &Crash) -> io::Result<Vec<EventEffect>> {
     Ok(ReplayedDisk::before(recording, crash)?.pending())
 }

@@ -4,7 +4,7 @@ use std::io;
 use std::ops::{ControlFlow, Range};
 
 use super::checker::Verdict;
-use super::crash::{Effect, FailedState, StateKey};
+use super::crash::{EventEffect, FailedState, StateKey};
 use super::disks::on_each_disk;
 use super::events::Events;
 use super::excused::Excused;
@@ -173,7 +173,8 @@ impl<'a> Walker<'a> {
             let pending = moment.pending();
             let old = pending.iter().filter(|effect| effect.event < first_event);
             // A sync of the new directory persists half of a move, which then is still pending.
-            let is_move = |it: &Effect| self.subject.events.scopes(it.event, it.part).len() > 1;
+            let is_move =
+                |it: &EventEffect| self.subject.events.scopes(it.event, it.part).len() > 1;
             let changes_pending = |op: &Op| match op {
                 Op::SyncFailed { .. } => true,
                 Op::SyncDir { .. } => pending.iter().any(is_move),
@@ -201,7 +202,7 @@ impl<'a> Walker<'a> {
         lineup: &mut Lineup<'_>,
     ) {
         let mut predictor = moment.predictor();
-        let is_new = |effect: &Effect| effect.event >= since_last.first_event;
+        let is_new = |effect: &EventEffect| effect.event >= since_last.first_event;
         if !since_last.has_promise && !since_last.has_sync && !predictor.effects.iter().any(is_new)
         {
             return;

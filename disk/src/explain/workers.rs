@@ -81,7 +81,7 @@ impl<'a> Workers<'a> {
         let result = thread::scope(|scope| {
             let _closing = Closing(&workers);
             if jobs > 1 {
-                crate::refusal::spawn_workers(scope, jobs, || workers.work());
+                crate::parallel::spawn_workers(scope, jobs, || workers.work());
             }
             search(&workers)
         });

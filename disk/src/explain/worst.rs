@@ -7,7 +7,7 @@ use std::io;
 use super::cause::{Cause, Reason};
 use super::timeline::{Syncs, Timeline};
 use super::walker::Subject;
-use crate::disk::entries::entries_at;
+use crate::disk::entries_at;
 use crate::disk::{Kind, Part, SimFs};
 use crate::recording::Op;
 

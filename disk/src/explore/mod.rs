@@ -13,16 +13,15 @@
 //! Many choices leave the same files. Such a state is checked again only if the store had
 //! acknowledged different data by then.
 
-pub(crate) mod own;
+mod own;
 mod point;
 mod search;
 
 pub use crate::choices::Level;
 pub use own::{
     Acks, ExcusedRuns, Explore, Explored, ExploredSchedules, Failure, Inconsistent, Outcome,
+    launcher,
 };
-#[doc(hidden)]
 pub use point::{CrashKind, Op, Place, Point, RecoveryRun, Trail};
 pub use search::Counts;
-#[doc(hidden)]
 pub use search::{Bounds, FailedRecovery, SearchResult, SystemUnderTest, search};

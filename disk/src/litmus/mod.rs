@@ -22,7 +22,6 @@ use crate::disk::{Profile, SimFs};
 #[cfg(test)]
 pub(crate) use file::bytes_of;
 pub use file::{Op, Step, Suite, Test};
-#[doc(hidden)]
 pub use play::OTHER;
 
 /// If there are more distinct contents than this, they are not counted.

@@ -5,7 +5,12 @@
     target_os = "linux",
     any(target_arch = "x86_64", target_arch = "aarch64")
 ))]
-pub(crate) mod calls;
+mod calls;
+#[cfg(all(
+    target_os = "linux",
+    any(target_arch = "x86_64", target_arch = "aarch64")
+))]
+pub use calls::{CopyGuard, Entrance};
 
 /// Other systems do not show a thread's calls.
 #[cfg(not(all(

@@ -243,7 +243,6 @@ impl Recording {
     }
 
     /// What a report says about the disks.
-    #[doc(hidden)]
     pub fn notes_on_disks(&self) -> Vec<String> {
         let disks = self.disks();
         let used = disks.of_events(self).unwrap_or_default();

@@ -9,11 +9,11 @@ use super::{Allocate, FileId, FileNames, Node, Op, Recording};
 #[derive(Debug)]
 pub struct Outline {
     /// One for each event.
-    pub steps: Vec<Step>,
+    pub steps: Vec<OutlineStep>,
 }
 
 #[derive(Debug, Clone)]
-pub struct Step {
+pub struct OutlineStep {
     /// The number in reports, see [`Recording::numbers`].
     pub number: Option<u32>,
     /// The path of the event's file at that time. For a rename it is the new name, for a deleted
@@ -36,7 +36,7 @@ impl Outline {
             let path = files.follow(&event.op);
             let next = shapes.len() as u32;
             let shape = *shapes.entry((event.op.kind(), role(&path))).or_insert(next);
-            Step {
+            OutlineStep {
                 number,
                 path,
                 in_place,
@@ -71,7 +71,7 @@ impl Files {
         files
     }
 
-    /// Updates the file's length. Returns the value for `Step::in_place`.
+    /// Updates the file's length. Returns the value for `OutlineStep::in_place`.
     fn follow_len(&mut self, op: &Op) -> bool {
         let len = |file: &FileId| self.lens.get(file).copied().unwrap_or(0);
         match op {

@@ -111,7 +111,7 @@ pub struct Player<'a> {
 
 /// The target of a sync that is added to a recording, to test whether it prevents a failure.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Scope {
+pub enum SyncScope {
     File(FileId),
     Dir(Arc<str>),
     /// An `msync` between pages of a memory map that were written back together. The pages in
@@ -264,13 +264,13 @@ impl<'a> Player<'a> {
     }
 
     /// Makes a sync that the program did not make. Its file or directory may be gone by now.
-    pub fn sync(&mut self, scope: &Scope) -> io::Result<()> {
+    pub fn sync(&mut self, scope: &SyncScope) -> io::Result<()> {
         match scope {
-            Scope::File(file) | Scope::Pages { file, .. } => match self.files.get(file) {
+            SyncScope::File(file) | SyncScope::Pages { file, .. } => match self.files.get(file) {
                 Some(file) => file.sync(SyncMode::All),
                 None => Ok(()),
             },
-            Scope::Dir(path) => match self.process.sync_dir(Path::new(&**path)) {
+            SyncScope::Dir(path) => match self.process.sync_dir(Path::new(&**path)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
                 done => done,
             },

@@ -8,8 +8,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{fmt, io};
 
-use afterimage_fs::__private::take_requested_range;
-use afterimage_fs::{Advice, File, Fs, Inode, Lock, SyncMode};
+use afterimage_fs::{Advice, File, Fs, Inode, Lock, SyncMode, take_requested_range};
 
 use super::stacks::Stacks;
 use super::{

@@ -58,7 +58,7 @@ mod file;
 mod locks;
 mod metadata;
 mod options;
-pub(crate) mod raw;
+pub mod raw;
 pub mod thread;
 
 use std::io::{self, ErrorKind, Read, Write};

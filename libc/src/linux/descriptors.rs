@@ -7,8 +7,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
-use afterimage_disk::__private::raw;
-use afterimage_disk::std_fs::{Disk, File};
+use afterimage_disk::std_fs::{Disk, File, raw};
 
 use super::maps::Mirrors;
 use super::mount::MountState;

@@ -2,8 +2,9 @@
 
 use std::io::{self, ErrorKind};
 
-use afterimage_disk::__private::{Origin, Stacks, report_escape};
+use afterimage_disk::interposer::report_escape;
 use afterimage_disk::lines::safe_for_logs;
+use afterimage_disk::recording::{Origin, Stacks};
 use libc::*;
 
 use super::mount::MountState;

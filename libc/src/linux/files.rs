@@ -6,8 +6,8 @@ use std::os::unix::fs::FileExt;
 use std::slice;
 use std::sync::Arc;
 
-use afterimage_disk::__private::raw;
 use afterimage_disk::fs::SyncMode;
+use afterimage_disk::std_fs::raw;
 use libc::*;
 
 use super::call::{Call, FADVISE, FCHMODAT2, SENDFILE, SYNC_FILE_RANGE};

@@ -5,8 +5,7 @@
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
-use afterimage_disk::__private::raw;
-use afterimage_disk::std_fs::{self as fs, Disk};
+use afterimage_disk::std_fs::{self as fs, Disk, raw};
 use libc::*;
 
 use super::call::Call;

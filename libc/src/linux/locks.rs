@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
-use afterimage_disk::__private::raw;
+use afterimage_disk::std_fs::raw;
 use libc::*;
 
 use super::descriptors::Description;

@@ -17,9 +17,8 @@ use std::os::fd::{AsRawFd, FromRawFd};
 use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 
-use afterimage_disk::__private::raw;
 use afterimage_disk::fs::{self, FileExt, SyncMode};
-use afterimage_disk::std_fs::Disk;
+use afterimage_disk::std_fs::{Disk, raw};
 use libc::*;
 use rangemap::RangeMap;
 

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, OnceLock};
 use std::{iter, mem, thread};
 
-use afterimage_disk::__private::{INTERPOSER, Interposer};
+use afterimage_disk::interposer::{INTERPOSER, Interposer};
 
 use super::{lock, maps, node, route, sqlite, trap};
 

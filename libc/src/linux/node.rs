@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use afterimage_disk::__private::raw::{NODE_DISK, try_current};
 use afterimage_disk::std_fs::Disk;
+use afterimage_disk::std_fs::raw::{NODE_DISK, try_current};
 
 use super::escape::Escape;
 use super::mount::{self, MountState};

@@ -4,8 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use afterimage_disk::__private::raw;
-use afterimage_disk::std_fs::{self as fs, File};
+use afterimage_disk::std_fs::{self as fs, File, raw};
 use libc::*;
 
 use super::call::{Call, FCHMODAT2, RESOLVES_PATH};

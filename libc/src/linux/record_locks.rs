@@ -5,7 +5,7 @@ use std::io::Seek;
 use std::ops::Range;
 use std::thread::{self, ThreadId};
 
-use afterimage_disk::__private::raw;
+use afterimage_disk::std_fs::raw;
 use libc::*;
 
 use super::call::Call;

@@ -8,9 +8,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use afterimage_disk::__private::raw;
 use afterimage_disk::panics;
-use afterimage_disk::std_fs::{self, Disk};
+use afterimage_disk::std_fs::{self, Disk, raw};
 use libc::*;
 
 use super::call::{Call, DUPLICATES_MAP, SHARES_MUTEX, STARTS_PROCESS, Shape, describe};

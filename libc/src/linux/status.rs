@@ -5,8 +5,7 @@ use std::mem::zeroed;
 use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::PermissionsExt;
 
-use afterimage_disk::__private::raw;
-use afterimage_disk::std_fs::{self as fs, Disk, Metadata};
+use afterimage_disk::std_fs::{self as fs, Disk, Metadata, raw};
 use libc::*;
 
 use super::call::Call;

@@ -6,8 +6,10 @@ use std::io::ErrorKind;
 use std::rc::{Rc, Weak};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use afterimage_disk::__private::{Callers, FateRow, power_cut_with_rows};
-use afterimage_disk::disk::{CrashReport, Fates, OpKind, OpOutcome, OpRecord, Profile, SimFs};
+use afterimage_disk::disk::{
+    Callers, CrashReport, FateRow, Fates, OpKind, OpOutcome, OpRecord, Profile, SimFs,
+    power_cut_with_rows,
+};
 use afterimage_disk::lines::safe_for_logs;
 use afterimage_disk::rng::hash;
 use afterimage_disk::std_fs::Disk;

@@ -1,7 +1,6 @@
 //! Cuts the power of one disk, and loses only what the run's plan allows.
 
-use afterimage_disk::__private::{FateRow, power_cut_with_rows};
-use afterimage_disk::disk::{CrashReport, Fates, OpId, Part, SimFs};
+use afterimage_disk::disk::{CrashReport, FateRow, Fates, OpId, Part, SimFs, power_cut_with_rows};
 use afterimage_disk::rng::SimRng;
 
 use super::plan::{Choice, Plan};

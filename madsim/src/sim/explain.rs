@@ -1,7 +1,7 @@
 //! Describes a shrunk run. A lost operation is called a cause only after a run that keeps it, and
 //! no other loss of that power cut, has passed.
 
-use afterimage_disk::__private::Stacks;
+use afterimage_disk::recording::Stacks;
 
 use super::log::{Event, Log, Loss, Site};
 use super::plan::Plan;

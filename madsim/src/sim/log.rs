@@ -5,9 +5,9 @@ use std::fmt::{self, Write};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
-use afterimage_disk::__private::{FateRow, Stacks};
-use afterimage_disk::disk::{CrashReport, OpId, OpOutcome, OpRecord};
+use afterimage_disk::disk::{CrashReport, FateRow, OpId, OpOutcome, OpRecord};
 use afterimage_disk::lines::safe_for_logs;
+use afterimage_disk::recording::Stacks;
 use madsim::task::NodeId;
 
 use super::cut;

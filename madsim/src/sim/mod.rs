@@ -10,7 +10,7 @@ mod damage;
 mod direct;
 mod explain;
 mod faults;
-pub(crate) mod hangs;
+mod hangs;
 mod log;
 mod machine;
 mod node_disk;
@@ -35,6 +35,7 @@ use madsim::time::TimeHandle;
 pub use call::{blocking, compute, disk, spend};
 pub use config::{Crash, DiskConfig};
 pub use damage::DiskCopy;
+pub use hangs::{compute_on_disk, hang_reads, reads};
 pub use node_disk::{NodeDisk, stop_faults};
 pub use plan::step;
 pub use quiet::quietly;
@@ -71,7 +72,7 @@ impl Disks {
             machines: Mutex::default(),
             quiet_panic: Mutex::default(),
         });
-        afterimage_disk::__private::raw::NODE_DISK.set(Some(direct::node_disk));
+        afterimage_disk::std_fs::raw::NODE_DISK.set(Some(direct::node_disk));
         CURRENT.set(Some(disks.clone()));
         disks
     }

@@ -1,5 +1,6 @@
 //! The command that replays a failure, and the variable that carries its faults.
 
+use std::borrow::Cow;
 use std::{env, thread};
 
 use super::plan::Plan;
@@ -40,11 +41,6 @@ pub(super) fn command(seed: u64, plan: &Plan) -> String {
     words.join(" ")
 }
 
-fn quoted(word: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_:./".contains(c);
-    if word.chars().all(is_plain) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
-    }
+fn quoted(word: &str) -> Cow<'_, str> {
+    shlex::try_quote(word).expect("no variable and no thread's name has a NUL")
 }

@@ -7,8 +7,9 @@ use std::task::Poll;
 use std::time::Duration;
 use std::{env, mem};
 
-use afterimage_disk::__private::{RealIoGuard, begin_run, take_escape};
+use afterimage_disk::interposer::{begin_run, take_escape};
 use afterimage_disk::panics::caught;
+use afterimage_disk::real_io::RealIoGuard;
 use afterimage_disk::{parallel, rng};
 use madsim::runtime::{Builder, Runtime};
 

@@ -11,7 +11,7 @@ use super::space::BLOCK;
 ///
 /// It is not asked about calls that fail or change nothing anyway, changes of modes, owners and
 /// times, memory maps, the reading half of a copy within the kernel, and printed output.
-pub type FaultHook = Box<dyn FnMut(&Call) -> Decision + Send>;
+pub type FaultHook = Box<dyn FnMut(&FileCall) -> Decision + Send>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -75,7 +75,7 @@ impl CallKind {
 
 /// A call that is about to take effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Call {
+pub struct FileCall {
     pub kind: CallKind,
     /// Relative to the recorded directory. For a rename, the old path.
     pub path: String,
@@ -104,7 +104,7 @@ pub struct Call {
     pub(super) new_blocks: Vec<Range<u64>>,
 }
 
-impl Call {
+impl FileCall {
     /// How many of a write's bytes fit if only this many blocks are free.
     pub fn bytes_within(&self, mut free_blocks: u64) -> u64 {
         for blocks in &self.new_blocks {

@@ -35,7 +35,7 @@ pub struct Log {
     operations: u32,
 }
 
-/// The number of a call stack, and its [`Call::site`](super::Call::site).
+/// The number of a call stack, and its [`Call::site`](super::FileCall::site).
 pub type Stack = (u32, Option<u64>);
 
 /// Samples the call stack of the blocked thread with this ID.
@@ -46,7 +46,7 @@ pub type StackReader = Box<dyn Fn(u32) -> Option<Stack> + Send + Sync>;
 pub struct Caller {
     /// 0 if it is not known.
     pub thread: u32,
-    /// See [`Call::site`](super::Call::site).
+    /// See [`Call::site`](super::FileCall::site).
     pub site: Option<u64>,
     /// An index into the recording's table of stack traces.
     pub stack: Option<u32>,

@@ -10,8 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
-use afterimage_disk::__private::entries_at;
-use afterimage_disk::disk::{Entry, Kind, SimFs};
+use afterimage_disk::disk::{Entry, Kind, SimFs, entries_at};
 use afterimage_disk::explain::CheckRequest;
 
 use super::changed::{Stamps, hash_of};
@@ -23,11 +22,10 @@ use super::state_dir::StateDir;
 use super::states::{Acks, Slot, StateFiles};
 use super::verdicts::Verdicts;
 use super::{Budget, Check, CheckRunner, Checking, Explore, LockAge, ProgramRun, Trouble, View};
-use crate::lock;
 use crate::recording::Recording;
 use crate::sandbox::Refusal;
 use crate::temp_files::Kill;
-use crate::tmpdir;
+use crate::{lock, tmpdir};
 
 pub(crate) struct Executor<'a> {
     method: Method<'a>,

@@ -3,6 +3,8 @@
 //! A check that reports a failure itself does so in its last line. One that dies of an uncaught
 //! error usually ends with a stack trace instead, and the message is further up.
 
+use anstream::adapter::strip_str;
+
 /// A message of several lines, such as that of a failed assertion, is cut after this many, up
 /// to its last line.
 const MESSAGE_LINES_MAX: usize = 4;
@@ -20,7 +22,7 @@ pub(crate) struct Rejection {
 
 impl Rejection {
     pub fn new(message: &str) -> Self {
-        let message = without_colours(message);
+        let message = strip_str(message).to_string();
         Rejection {
             last_line: message.clone(),
             message,
@@ -37,7 +39,7 @@ impl Rejection {
 
     /// `None` if the check printed nothing.
     pub fn from_output(output: &str) -> Option<Self> {
-        let output = without_colours(output);
+        let output = strip_str(output).to_string();
         let lines = output.split(['\n', '\r']).map(str::trim_end);
         let lines: Vec<&str> = lines.filter(|line| !line.is_empty()).collect();
         let last_line = lines.last()?.trim();
@@ -250,29 +252,6 @@ fn joined(lines: &[&str]) -> String {
         Some(last) => format!("{first} ... {last}"),
         None => first,
     }
-}
-
-/// Removes the escape sequences of ECMA-48: colours, cursor movements, titles and links.
-fn without_colours(text: &str) -> String {
-    let mut plain = String::with_capacity(text.len());
-    let mut chars = text.chars().peekable();
-    while let Some(c) = chars.next() {
-        if c != '\x1b' {
-            plain.push(c);
-        } else if chars.next_if_eq(&']').is_some() {
-            // It ends with BEL, or with `ESC \`, which the next round removes.
-            while chars.next_if(|c| !"\x07\x1b\n".contains(*c)).is_some() {}
-            chars.next_if_eq(&'\x07');
-        } else {
-            let parameters = match chars.next_if_eq(&'[') {
-                Some(_) => ' '..='?',
-                None => ' '..='/',
-            };
-            while chars.next_if(|c| parameters.contains(c)).is_some() {}
-            chars.next_if(char::is_ascii_graphic);
-        }
-    }
-    plain
 }
 
 #[cfg(test)]

@@ -12,8 +12,7 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use afterimage_disk::__private::entries_at;
-use afterimage_disk::disk::{Entry, Kind, SimFs};
+use afterimage_disk::disk::{Entry, Kind, SimFs, entries_at};
 use afterimage_disk::explain::Finding;
 use afterimage_disk::fs::File;
 use afterimage_disk::lines::printable;

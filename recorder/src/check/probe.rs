@@ -3,10 +3,8 @@
 //! A check that works rejects the initial files once a save is acknowledged, and the files of that
 //! first save once another is. It also rejects files that are spoiled. Several lines are tried, because the program may delete what it has saved.
 
-use afterimage_disk::__private::{
-    Save, Spoiled, ignored_kind, saves_of_each_kind, saves_only_names,
-};
-use afterimage_disk::disk::{Kind, Profile, SimFs};
+use afterimage_disk::disk::unverified::{Save, ignored_kind, saves_of_each_kind};
+use afterimage_disk::disk::{Kind, Profile, SimFs, Spoiled, saves_only_names};
 use afterimage_disk::recording::{finished, quoted};
 
 use super::Trouble;

@@ -8,8 +8,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, UNIX_EPOCH};
 
-use afterimage_disk::__private::{backdate, is_named_like_a_lock};
 use afterimage_disk::disk::{Entry, SimFs};
+use afterimage_disk::explain::is_named_like_a_lock;
 
 use crate::capture::node::now;
 use crate::recording::{Op, Recording};
@@ -62,7 +62,8 @@ impl<'a> Locks<'a> {
                 }
                 _ => REBOOT_S,
             };
-            backdate(aged.get_or_insert_with(|| disk.fork()), lock.id, seconds);
+            aged.get_or_insert_with(|| disk.fork())
+                .backdate(lock.id, seconds);
         }
         aged
     }

@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use afterimage_disk::__private::Origin;
 use afterimage_disk::disk::{Kind, SimFs};
 use afterimage_disk::explain::Crash;
 use afterimage_disk::numbers::{grouped, plural};
-use afterimage_disk::recording::{Outline, named, quoted};
+use afterimage_disk::recording::{Origin, Outline, named, quoted};
 
 use super::fix::Fix;
 use super::launch::{FaultRun, Struck};

@@ -1,7 +1,7 @@
 //! Tries the fixes that are offered for a failure after a fault: the program stops at the error, and
 //! if that is not enough, it also saves the file under a temporary name.
 
-use afterimage_disk::__private::abandoned_rewrite;
+use afterimage_disk::explain::abandoned_rewrite;
 use afterimage_disk::recording::named;
 
 use super::baseline::Baseline;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use afterimage_disk::disk::{FailedSync, Profile};
 
 use super::target::{Effect, Target, can_fail, is_sync, site_of};
-use crate::capture::{BLOCK, Call, CallKind, Decision};
+use crate::capture::{BLOCK, CallKind, Decision, FileCall};
 use crate::sys::now;
 
 /// A program may wait until somebody makes room, and that is no hang. So a full disk gets space
@@ -27,7 +27,7 @@ pub(super) struct Injector {
     /// its block, so any append may be the one that needs a new block.
     block_end: Option<(String, u64)>,
     /// The first call that went wrong, and how.
-    pub struck: Option<(Call, Decision)>,
+    pub struck: Option<(FileCall, Decision)>,
     /// How many calls went wrong.
     pub failed_calls: u64,
     /// For each path, the number of events before the last write to it that went wrong.
@@ -77,7 +77,7 @@ impl Injector {
         }
     }
 
-    pub fn decide(&mut self, call: &Call) -> Decision {
+    pub fn decide(&mut self, call: &FileCall) -> Decision {
         if !can_fail(call.kind) {
             return Decision::Proceed;
         }
@@ -99,7 +99,7 @@ impl Injector {
         decision
     }
 
-    fn is_target(&mut self, call: &Call) -> bool {
+    fn is_target(&mut self, call: &FileCall) -> bool {
         let Target {
             kind, site, nth, ..
         } = self.target;
@@ -111,7 +111,7 @@ impl Injector {
         self.seen == nth
     }
 
-    fn strike(&mut self, call: &Call) -> Decision {
+    fn strike(&mut self, call: &FileCall) -> Decision {
         match self.target.effect {
             _ if self.kills => Decision::Kill,
             Effect::Full => {
@@ -134,7 +134,7 @@ impl Injector {
         }
     }
 
-    fn on_disk(&mut self, call: &Call) -> Decision {
+    fn on_disk(&mut self, call: &FileCall) -> Decision {
         let free = match self.disk {
             Disk::ReadOnly if call.kind != CallKind::Read => return Decision::Fail(libc::EROFS),
             Disk::Healthy | Disk::ReadOnly => return Decision::Proceed,
@@ -162,7 +162,7 @@ impl Injector {
     }
 
     /// `None` unless the call writes beyond `block_end`.
-    fn bytes_before_block_end(&mut self, call: &Call) -> Option<u64> {
+    fn bytes_before_block_end(&mut self, call: &FileCall) -> Option<u64> {
         let (_, end) = self
             .block_end
             .as_ref()
@@ -179,7 +179,7 @@ impl Injector {
         }
     }
 
-    fn is_waiting(&mut self, call: &Call) -> bool {
+    fn is_waiting(&mut self, call: &FileCall) -> bool {
         let (key, time) = ((call.kind, call.site, call.offset), now());
         let since = match self.refused.get(&key) {
             Some((since, last)) if time - *last >= PAUSE => *since,

@@ -13,7 +13,7 @@ use afterimage_disk::numbers::plural;
 use super::inject::Injector;
 use super::target::{Planned, Target, can_fail, is_sync};
 use super::{FaultSearch, Stop, describe};
-use crate::capture::{Call, CallKind, Decision, FaultHook};
+use crate::capture::{CallKind, Decision, FaultHook, FileCall};
 use crate::check::{Budget, Explore, Trouble};
 use crate::lock;
 use crate::recording::{Frame, Op, Recording};
@@ -55,7 +55,7 @@ pub(super) struct FaultRun {
 /// A fault that was injected.
 pub(super) struct Struck {
     pub target: Target,
-    pub call: Call,
+    pub call: FileCall,
     pub decision: Decision,
     /// This one included. A full disk refuses more than one call.
     pub failed_calls: u64,
@@ -136,12 +136,13 @@ impl<'a> Launcher<'a> {
         &mut self,
         recorded: &Recording,
         with_reads: bool,
-    ) -> Result<(FaultRun, Vec<Call>), Stop> {
-        let calls: Arc<Mutex<Vec<Call>>> = Arc::default();
+    ) -> Result<(FaultRun, Vec<FileCall>), Stop> {
+        let calls: Arc<Mutex<Vec<FileCall>>> = Arc::default();
         let seen = calls.clone();
-        let list = move |call: &Call| {
+        let list = move |call: &FileCall| {
             let mut calls = lock(&seen);
-            let is_start = |start: &&mut Call| start.kind == call.kind && start.site == call.site;
+            let is_start =
+                |start: &&mut FileCall| start.kind == call.kind && start.site == call.site;
             if !call.continues {
                 calls.push(call.clone());
             } else if let Some(start) = calls.iter_mut().rfind(is_start) {
@@ -195,7 +196,7 @@ impl<'a> Launcher<'a> {
     /// A run without a fault, and its restart. With `kill_after`, the first process is killed at its
     /// first call after so many events.
     pub fn twice(&self, kill_after: Option<usize>) -> Result<FaultRun, Stop> {
-        let hook = move |call: &Call| match kill_after {
+        let hook = move |call: &FileCall| match kill_after {
             Some(events) if call.event >= events && can_fail(call.kind) => Decision::Kill,
             _ => Decision::Proceed,
         };
@@ -279,7 +280,7 @@ impl<'a> Launcher<'a> {
     fn run(&self, target: Target, injector: Injector, limit: Duration) -> Result<FaultRun, Stop> {
         let injector = Arc::new(Mutex::new(injector));
         let shared = injector.clone();
-        let hook = move |call: &Call| lock(&shared).decide(call);
+        let hook = move |call: &FileCall| lock(&shared).decide(call);
         let mut session = self.prepare(Box::new(hook), target.kind == CallKind::Read)?;
         let mut first = self.start(&mut session, limit)?;
         let struck = lock(&injector).struck.take();

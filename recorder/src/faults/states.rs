@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use afterimage_disk::disk::{Fates, Part, Profile, SimFs};
-use afterimage_disk::explain::{Crash, Effect};
+use afterimage_disk::explain::{Crash, EventEffect};
 use afterimage_disk::recording::{Player, prepare};
 
 use crate::recording::{FileId, Op, Recording};
@@ -36,7 +36,7 @@ pub(crate) struct Moment {
     pub disk: SimFs,
     profile: Profile,
     /// One for each of the disk's pending units.
-    pub pending: Vec<Effect>,
+    pub pending: Vec<EventEffect>,
 }
 
 /// Plays a recording up to each of these moments, which must be in order.
@@ -62,7 +62,7 @@ pub(crate) fn moments<'a>(
         // A fork has no open files, so it lacks the effects of deleted ones.
         let disk = disk.fork();
         let predictor = disk.predictor();
-        let pending = predictor.units().iter().map(|unit| Effect {
+        let pending = predictor.units().iter().map(|unit| EventEffect {
             event: event_of_op[unit.op.n as usize - 1],
             part: unit.part,
         });
@@ -108,11 +108,11 @@ impl Moment {
         vec![crash]
     }
 
-    fn losing_failed_pages(&self, recording: &Recording, pending: &[Effect]) -> Vec<Crash> {
+    fn losing_failed_pages(&self, recording: &Recording, pending: &[EventEffect]) -> Vec<Crash> {
         let Some((sync, file)) = failed_sync(recording).filter(|(sync, _)| *sync < self.at) else {
             return Vec::new();
         };
-        let mut pages: BTreeMap<u64, Vec<Effect>> = BTreeMap::new();
+        let mut pages: BTreeMap<u64, Vec<EventEffect>> = BTreeMap::new();
         let mut lengths = Vec::new();
         for effect in pending.iter().filter(|effect| effect.event < sync) {
             let op = &recording.events[effect.event].op;
@@ -126,7 +126,7 @@ impl Moment {
                 _ => (),
             }
         }
-        let pages: Vec<Vec<Effect>> = pages.into_values().collect();
+        let pages: Vec<Vec<EventEffect>> = pages.into_values().collect();
         let losing = |subset: Vec<usize>| Crash {
             lost: subset
                 .into_iter()

@@ -11,7 +11,7 @@ use afterimage_disk::recording::role;
 use afterimage_disk::rng::hash;
 use afterimage_disk::shard::Shard;
 
-use crate::capture::{Call, CallKind};
+use crate::capture::{CallKind, FileCall};
 use crate::omission::NoTarget;
 
 /// The calls that can be made to fail. FUSE learns of `sync` and `sync_file_range` too late.
@@ -90,7 +90,7 @@ pub(super) struct Planned {
     pub site: Site,
 }
 
-pub(super) fn site_of(call: &Call) -> Option<u32> {
+pub(super) fn site_of(call: &FileCall) -> Option<u32> {
     call.site.map(|site| (site ^ (site >> 32)) as u32)
 }
 
@@ -126,7 +126,7 @@ impl Faults {
     }
 
     /// The targets among the calls of a run without faults, the most promising first.
-    pub(super) fn targets(&self, calls: &[Call]) -> Vec<Planned> {
+    pub(super) fn targets(&self, calls: &[FileCall]) -> Vec<Planned> {
         let mut sites: BTreeMap<Site, Vec<Planned>> = BTreeMap::new();
         let mut order = Vec::new();
         let mut counts: BTreeMap<(CallKind, Option<u32>), u64> = BTreeMap::new();
@@ -177,7 +177,7 @@ impl Faults {
 
 /// The indexes of appends that happen to need no block: the first and the last of each site at
 /// which a full disk would otherwise cut no write short.
-fn appends_to_cut_short(calls: &[Call]) -> BTreeSet<usize> {
+fn appends_to_cut_short(calls: &[FileCall]) -> BTreeSet<usize> {
     let mut appends: BTreeMap<_, [usize; 2]> = BTreeMap::new();
     let (mut cut_short, mut preallocated) = (BTreeSet::new(), BTreeSet::new());
     for (index, call) in calls.iter().enumerate() {

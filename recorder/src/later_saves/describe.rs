@@ -1,8 +1,9 @@
 //! Puts a lost later save into words: the crash, what it left, and what the next run did.
 
-use afterimage_disk::__private::{Diagnostic, EvidenceLine, Origin, Remedy};
+use afterimage_disk::diagnostic::{Diagnostic, EvidenceLine};
+use afterimage_disk::explain::Remedy;
 use afterimage_disk::numbers::plural;
-use afterimage_disk::recording::{Outline, named, quoted, short};
+use afterimage_disk::recording::{Origin, Outline, named, quoted, short};
 
 use super::MANUAL;
 use super::judge::{Harm, Harmed};

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use afterimage_disk::disk::{Part, Profile, SimFs};
-use afterimage_disk::explain::{Crash, Effect};
+use afterimage_disk::explain::{Crash, EventEffect};
 use afterimage_disk::recording::{By, Outline, role};
 
 use super::leftovers::{Files, Leftover, files_of, leftovers};
@@ -401,7 +401,7 @@ impl Sampler<'_> {
 
 /// The crashes at this moment that keep everything but a part of the last operation.
 fn tears(moment: &Moment, profile: Profile) -> Vec<(Tear, Crash)> {
-    let pending = |is_wanted: fn(Part) -> bool| -> Vec<Effect> {
+    let pending = |is_wanted: fn(Part) -> bool| -> Vec<EventEffect> {
         let all = moment.pending.iter().copied();
         let of_last = all.filter(|effect| effect.event + 1 == moment.at);
         of_last.filter(|effect| is_wanted(effect.part)).collect()

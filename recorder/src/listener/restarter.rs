@@ -10,13 +10,13 @@ use std::process::ChildStdin;
 use std::sync::mpsc::channel;
 use std::thread::{Builder, JoinHandle};
 
+use afterimage_syscalls::seccomp::{ARCHS, Hold};
+use afterimage_syscalls::{Call, Caller, in_modern_form};
 use rustix::fs::{AtFlags, CWD, FileType, StatxFlags, statx};
 use rustix::process::{Pid, WaitStatus};
 
-use crate::seccomp::{ARCHS, Hold};
+use crate::ptrace::{self, Registers, unless_gone};
 use crate::sys::start_watcher;
-use crate::tracee::ptrace::{self, Registers, unless_gone};
-use crate::tracee::{Call, Caller, in_modern_form};
 
 // The kernel's results for an interrupted call. It is repeated with `SA_RESTART`, always, or if no
 // handler runs.

@@ -7,12 +7,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
 
+use afterimage_syscalls::Caller;
 use fuser::INodeNo;
 
 use super::raw_syncs::identify;
 use super::threads::Syscall;
 use crate::lock;
-use crate::tracee::Caller;
 
 /// Offsets in `struct iocb`.
 const OPCODE: usize = 16;

@@ -16,15 +16,14 @@ use std::sync::{Arc, OnceLock};
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
+use afterimage_syscalls::handover;
 use fuser::INodeNo;
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 
 use super::codes::BARRIER;
 use super::inode::Inode;
 use super::shared::Shared;
-use crate::handover;
-use crate::sys;
-use crate::tmpdir;
+use crate::{sys, tmpdir};
 
 /// After this time without a job, the keeper does its periodic checks: see the end of `run`.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(20);

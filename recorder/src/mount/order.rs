@@ -15,11 +15,10 @@ use std::os::unix::net::UnixDatagram;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, OnceLock};
 
+use afterimage_syscalls::handover;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use crate::handover;
-use crate::lock;
-use crate::sys;
+use crate::{lock, sys};
 
 pub type Action = Box<dyn FnOnce() + Send>;
 

@@ -12,6 +12,7 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
+use afterimage_syscalls::Caller;
 use fuser::INodeNo;
 
 use super::aio::{AioContext, Batch, Iocb};
@@ -19,7 +20,6 @@ use super::threads::{Activity, Syscall, Threads};
 use super::uring::{self, Queues};
 use crate::capture::log::Stack;
 use crate::lock;
-use crate::tracee::Caller;
 
 /// The length of a write that is not known beforehand.
 const UNBOUNDED: u64 = u64::MAX;

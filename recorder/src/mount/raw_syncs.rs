@@ -5,6 +5,7 @@
 use std::io;
 use std::path::Path;
 
+use afterimage_syscalls::seccomp::{ARCHS, Hold, IS_X86, Only};
 use fuser::INodeNo;
 use libc::seccomp_notif;
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
@@ -14,7 +15,6 @@ use super::codes::REPORTED;
 use super::shared::Shared;
 use super::turns::Turns;
 use crate::capture::log::Caller;
-use crate::seccomp::{ARCHS, Hold, IS_X86, Only};
 
 #[derive(Clone, Copy)]
 enum Call {

@@ -6,10 +6,11 @@ use std::io;
 use std::ops::Range;
 use std::sync::Mutex;
 
+use afterimage_syscalls::Caller;
+
 use super::threads::Activity;
 use crate::capture::notes::Note;
 use crate::lock;
-use crate::tracee::Caller;
 
 #[derive(Default)]
 pub struct SyncRanges {

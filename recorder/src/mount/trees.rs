@@ -54,7 +54,7 @@ impl Trees {
         Ok(Inode::Node(dir, tree.lookup(ROOT, tmpdir::NAME.as_ref())?))
     }
 
-    /// See [`ReadLink`](crate::tracee::changes::ReadLink). `path` starts at the root of the mount.
+    /// See [`ReadLink`](afterimage_syscalls::changes::ReadLink). `path` starts at the root of the mount.
     pub fn read_link(&self, path: &Path) -> Option<PathBuf> {
         let mut names = path.iter();
         let Inode::Node(dir, top) = self.in_root(names.next()?).ok()? else {

@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use crate::tracee::{Caller, parse_map};
+use afterimage_syscalls::{Caller, parse_map};
 
 /// How the line of a queue ends in `/proc/PID/maps`.
 pub const MAP_NAME: &str = "[io_uring]";

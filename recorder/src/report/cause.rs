@@ -3,9 +3,9 @@
 
 use std::fmt;
 
-use afterimage_disk::__private::{Diagnostic, EvidenceLine, Fixes, Origin, groups};
-use afterimage_disk::explain::Finding;
-use afterimage_disk::recording::{Outline, Recording, named};
+use afterimage_disk::diagnostic::{Diagnostic, EvidenceLine};
+use afterimage_disk::explain::{Finding, Fixes, groups};
+use afterimage_disk::recording::{Origin, Outline, Recording, named};
 use serde::{Deserialize, Serialize};
 
 use super::add_new;
@@ -22,9 +22,9 @@ pub struct Cause {
     /// `missing-sync`, `torn`, `in-place`, `logic`, or `unexplained` if the cause is unknown.
     pub kind: String,
     /// The sync that prevents the failure.
-    pub missing: Option<Missing>,
+    pub missing: Option<MissingSync>,
     /// Further missing syncs, if one sync is not enough or if another one would do as well.
-    pub others: Vec<Missing>,
+    pub others: Vec<MissingSync>,
     /// Further paths that lack the same sync as `missing`, because the program treats them alike.
     #[serde(default)]
     pub other_paths: Vec<String>,
@@ -51,7 +51,7 @@ pub struct Cause {
 /// A missing sync, and the operations between which it belongs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
-pub struct Missing {
+pub struct MissingSync {
     /// The path of the file or directory.
     pub sync: String,
     /// A directory has to be synced, not a file.
@@ -62,7 +62,7 @@ pub struct Missing {
     pub source: Option<String>,
 }
 
-impl fmt::Display for Missing {
+impl fmt::Display for MissingSync {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (sync, after, before) = (&self.sync, &self.after, &self.before);
         write!(f, "{sync}, after {after}, before {before}")
@@ -138,7 +138,6 @@ impl Cause {
 }
 
 /// Adds the causes that another shard has found.
-#[doc(hidden)]
 pub fn merge(causes: &mut Vec<Cause>, more: Vec<Cause>) {
     for cause in more {
         let Some(known) = causes.iter_mut().find(|known| known.is_like(&cause)) else {
@@ -184,7 +183,7 @@ fn cause(recording: &Recording, outline: &Outline, found: &Finding) -> Cause {
     let refer = |event: usize| outline.refer(recording, event);
     let mut missing = found.missing.iter().map(|missing| {
         let origin = Origin::of(recording, recording.events[missing.after].stack);
-        Missing {
+        MissingSync {
             sync: match &*missing.path {
                 "" => ".".to_owned(),
                 path => path.to_owned(),

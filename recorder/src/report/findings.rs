@@ -1,7 +1,7 @@
 //! Lists the findings of a [`TestReport`] as the terminal and the HTML report show them: one for
 //! each cause, the worst first.
 
-use afterimage_disk::__private::Diagnostic;
+use afterimage_disk::diagnostic::Diagnostic;
 use afterimage_disk::numbers::plural;
 
 use super::TestReport;

@@ -1,7 +1,7 @@
 //! What the program saved when it was run again after a crash, as data. The fields are a stable
 //! interface.
 
-use afterimage_disk::__private::Diagnostic;
+use afterimage_disk::diagnostic::Diagnostic;
 use serde::{Deserialize, Serialize};
 
 use super::add_new;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use afterimage_disk::__private::{Emphasis, PLAIN, Paint, labelled, safe_line};
+use afterimage_disk::diagnostic::{Emphasis, PLAIN, Paint, labelled, safe_line};
 use afterimage_disk::numbers::plural;
 
 use super::findings::{ReplayCommand, listed_findings};

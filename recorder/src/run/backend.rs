@@ -8,6 +8,8 @@ use std::process::Command;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use afterimage_syscalls::changes::read_real_link;
+
 use super::RecordError;
 use crate::capture::log::StackReader;
 use crate::capture::tree::{New, ROOT, Tree};
@@ -20,7 +22,6 @@ use crate::sandbox::{OwnMount, Sandbox};
 use crate::supervisor::Supervisor;
 use crate::tmpdir;
 use crate::trace::{self, Scratch};
-use crate::tracee::changes::read_real_link;
 
 /// Chooses the back end where nothing else does.
 const VARIABLE: &str = "AFTERIMAGE_RECORDER";

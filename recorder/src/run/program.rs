@@ -251,12 +251,7 @@ fn find(name: &OsStr, from: &Path) -> PathBuf {
     if name.as_bytes().contains(&b'/') {
         return from.join(name);
     }
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let mut candidates = std::env::split_paths(&path).map(|dir| from.join(dir).join(name));
-    let is_program = |file: &PathBuf| {
-        rustix::fs::access(file, rustix::fs::Access::EXEC_OK).is_ok() && file.is_file()
-    };
-    candidates.find(is_program).unwrap_or_else(|| name.into())
+    which::which_in(name, std::env::var_os("PATH"), from).unwrap_or_else(|_| name.into())
 }
 
 /// A shell command, to run in another directory. A relative path at its beginning starts at `from`.

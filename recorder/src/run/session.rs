@@ -377,7 +377,8 @@ impl Session<'_> {
         Ok(self.disks.is_empty() && dir.is_some_and(|dir| self.outside.has_crossed_to(&dir)))
     }
 
-    pub fn finish_in_memory(self) -> Result<Recording, RecordError> {
+    /// [`Session::finish`], with all bytes in memory, if the limit allows that.
+    pub(crate) fn finish_in_memory(self) -> Result<Recording, RecordError> {
         let guard = self.guard.clone();
         let recording = self.finish()?;
         if let Some(guard) = guard {

@@ -10,9 +10,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, Weak};
 
+use afterimage_syscalls::changes::Change;
+
 use crate::lock;
 use crate::scratch::remove_entry;
-use crate::tracee::changes::Change;
 
 const DIRECTORIES: [&str; 3] = ["/tmp", "/var/tmp", "/dev/shm"];
 

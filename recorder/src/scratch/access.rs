@@ -10,11 +10,11 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::sync::Mutex;
 
+use afterimage_syscalls::Call;
 use rustix::fs::{XattrFlags, getxattr, setxattr};
 use rustix::io::Errno;
 
 use crate::lock;
-use crate::tracee::Call;
 
 /// What an admitted user may do in a directory, as the bits of a mode.
 #[derive(Clone, Copy)]

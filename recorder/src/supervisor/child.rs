@@ -16,6 +16,7 @@ use std::os::unix::net::UnixStream;
 use std::ptr::null_mut;
 use std::sync::atomic::{AtomicI32, Ordering};
 
+use afterimage_syscalls::{handover, seccomp};
 use rustix::fs::{Mode, OFlags, RawDir, open};
 use rustix::io::Errno;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
@@ -25,7 +26,6 @@ use super::reaper::{Reaper, reply};
 use super::{Header, Namespaces, STOP};
 use crate::sandbox::{Rules, Ruleset, SUPERVISOR_NAME};
 use crate::sys::checked;
-use crate::{handover, seccomp};
 
 /// The size of a request's strings. By default, Linux passes no more to a program.
 pub const STRINGS_LEN_MAX: usize = 2 << 20;

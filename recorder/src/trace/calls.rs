@@ -11,6 +11,9 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
+use afterimage_syscalls::changes::read_real_link;
+use afterimage_syscalls::filter::{SYS_FCHMODAT2, SYS_SETXATTRAT};
+use afterimage_syscalls::{Call, Caller, HERE, NO_FOLLOW, in_modern_form};
 use fuser::RenameFlags;
 use libc::c_int;
 
@@ -19,9 +22,6 @@ use super::transfers::Write;
 use crate::capture::notes::Note;
 use crate::capture::tree::New;
 use crate::mount::codes::IS_OUTPUT;
-use crate::tracee::changes::read_real_link;
-use crate::tracee::filter::{SYS_FCHMODAT2, SYS_SETXATTRAT};
-use crate::tracee::{Call, Caller, HERE, NO_FOLLOW, in_modern_form};
 
 pub enum Action {
     /// The call does not run, and has this result. An error is its negated number.

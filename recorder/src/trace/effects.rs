@@ -6,6 +6,8 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 
+use afterimage_syscalls::Caller;
+
 use super::calls::{Found, Name, Operation};
 use super::contents::os_error;
 use super::mirror::{Mirror, Output, owner_of};
@@ -13,7 +15,6 @@ use super::transfers::{Cut, Write};
 use crate::capture::log::{WHOLE_WRITE, WriteInfo};
 use crate::capture::tree::{Intent, NewAttributes, Result};
 use crate::recording::By;
-use crate::tracee::Caller;
 
 /// What becomes of a call, before it runs.
 pub enum Start {

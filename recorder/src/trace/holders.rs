@@ -7,9 +7,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use afterimage_syscalls::Caller;
+
 use super::mirror::{Identity, Mirror, Pin, identity};
 use crate::sys;
-use crate::tracee::Caller;
 
 impl Mirror {
     /// To be called by the tracer's thread. The files stay pinned, because `/proc` does not show a

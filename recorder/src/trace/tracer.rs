@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 
+use afterimage_syscalls::{Call, Caller, filter};
 use rustix::process::{Pid, Signal, WaitStatus, kill_process};
 
 use super::Shared;
@@ -12,9 +13,8 @@ use super::effects::Start;
 use crate::capture::affinity::Affinity;
 use crate::capture::log;
 use crate::lock;
+use crate::ptrace::{self, Registers, Stop, unless_gone};
 use crate::sandbox::Sandbox;
-use crate::tracee::ptrace::{self, Registers, Stop, unless_gone};
-use crate::tracee::{Call, Caller, filter};
 
 pub struct Tracer {
     shared: Arc<Shared>,

@@ -5,12 +5,12 @@ use std::io;
 use std::os::unix::fs::{FileExt, FileTypeExt};
 use std::path::{Path, PathBuf};
 
+use afterimage_syscalls::Caller;
 use libc::c_int;
 use rustix::fs::{Mode, OFlags};
 
 use super::calls::{Action, Decoder, Operation, refuse};
 use super::contents::with_access;
-use crate::tracee::Caller;
 
 /// The most bytes that Linux moves in one call.
 const LEN_MAX: u64 = 0x7fff_f000;

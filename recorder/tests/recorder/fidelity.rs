@@ -11,7 +11,9 @@ use afterimage_disk::disk::{Fates, Profile};
 use afterimage_disk::explain::{Crash, CrashState};
 use afterimage_prerequisites::{program, require};
 use afterimage_recorder::recording::{End, Recording, finished};
-use afterimage_recorder::{Backend, Check, Explore, Program, explore, lay_out, leaves_out, record};
+use afterimage_recorder::{
+    Backend, Check, Checking, Explore, Program, Resume, lay_out, leaves_out, record, search,
+};
 
 use crate::machine::{recorder, stacks};
 
@@ -52,7 +54,14 @@ fn durable_pages(recording: &Recording) -> [bool; 2] {
 }
 
 fn findings(recording: &Recording, check: Check) -> usize {
-    let found = explore(recording, &Explore::new(check), &|_| true).unwrap();
+    let result = search(
+        recording,
+        &Explore::new(check),
+        &Checking::default(),
+        &Resume::default(),
+        &|_| true,
+    );
+    let found = result.unwrap().found;
     found.explained.findings.len()
 }
 

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use afterimage_prerequisites::require;
 use afterimage_recorder::recording::{End, Recording};
-use afterimage_recorder::{Call, CallKind, Decision, Program, Recorder, Run, RunOptions};
+use afterimage_recorder::{CallKind, Decision, FileCall, Program, Recorder, Run, RunOptions};
 
 use super::support::text;
 use crate::machine::recorder;
 
 struct Outcome {
-    calls: Vec<Call>,
+    calls: Vec<FileCall>,
     runs: Vec<Run>,
     recording: Recording,
 }
@@ -24,14 +24,18 @@ impl Outcome {
 }
 
 /// Runs the scripts one after the other in one recording, which begins with the file `old`.
-fn run(scripts: &[&str], time_limit: Option<Duration>, decide: fn(&Call) -> Decision) -> Outcome {
+fn run(
+    scripts: &[&str],
+    time_limit: Option<Duration>,
+    decide: fn(&FileCall) -> Decision,
+) -> Outcome {
     let shell = |script| Program::new(["sh", "-c", script]).setup("umask 22; echo old > old");
     let stop = AtomicBool::new(false);
     let recorder = Recorder::new(&shell("")).unwrap();
     let mut session = recorder.prepare(&shell(""), &stop).unwrap().unwrap();
     let calls = Arc::new(Mutex::new(Vec::new()));
     let seen = calls.clone();
-    let hook = move |call: &Call| {
+    let hook = move |call: &FileCall| {
         seen.lock().unwrap().push(call.clone());
         decide(call)
     };
@@ -62,7 +66,7 @@ fn the_hook_is_told_each_call_with_its_number_and_its_blocks() {
     let Outcome {
         calls, recording, ..
     } = run(&[script], None, |_| Decision::Proceed);
-    let line = |call: &Call| {
+    let line = |call: &FileCall| {
         let (used, added) = (call.blocks_used, call.blocks_added);
         format!("{} {}: {used}+{added}\n", call.number, call.what)
     };
@@ -109,7 +113,7 @@ fn calls_fail_and_only_a_failed_sync_leaves_an_event() {
 #[test]
 fn the_write_that_fills_the_disk_is_short() {
     require!(recorder());
-    let full = |call: &Call| match call.bytes_within(3 - call.blocks_used) {
+    let full = |call: &FileCall| match call.bytes_within(3 - call.blocks_used) {
         0 if call.kind == CallKind::Write => Decision::Fail(libc::ENOSPC),
         fits => Decision::Short(fits),
     };
@@ -126,7 +130,7 @@ fn the_write_that_fills_the_disk_is_short() {
 #[test]
 fn a_killed_program_is_restarted_on_the_same_files() {
     require!(recorder());
-    let kill = |call: &Call| match call.kind {
+    let kill = |call: &FileCall| match call.kind {
         CallKind::Unlink => Decision::Kill,
         _ => Decision::Proceed,
     };

@@ -7,7 +7,7 @@ use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use afterimage_recorder::__private::{Inputs, is_optional_cache};
+use afterimage_recorder::{Inputs, is_optional_cache};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 

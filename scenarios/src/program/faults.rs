@@ -6,9 +6,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use afterimage_disk::disk::Profile;
-use afterimage_recorder::__private::{AckTexts, ScratchDir, has_home};
 use afterimage_recorder::recording::{Recording, prepare};
-use afterimage_recorder::{Backend, Limits, Program, TestReport, lay_out_without_set_id};
+use afterimage_recorder::{
+    AckTexts, Backend, Limits, Program, ScratchDir, TestReport, has_home, lay_out_without_set_id,
+};
 
 use super::{if_saved, plain_name, save_under_own_name};
 use crate::cli::shell_word;

@@ -1,8 +1,7 @@
 //! The JUnit report of a program's crash test: a case for each finding, or one for the verdict.
 
-use afterimage_disk::__private::PLAIN;
-use afterimage_recorder::__private::{ReplayCommand, listed_findings};
-use afterimage_recorder::{Outcome, TestReport};
+use afterimage_disk::diagnostic::PLAIN;
+use afterimage_recorder::{Outcome, ReplayCommand, TestReport, listed_findings};
 
 use super::text_options;
 use crate::junit::{Junit, error, failure, passed, skipped};

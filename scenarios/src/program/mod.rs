@@ -17,9 +17,8 @@ mod settings;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use afterimage_recorder::__private::Runner;
 use afterimage_recorder::recording::{Disks, End, ReadError, Recording};
-use afterimage_recorder::{Limits, RecordError, Test, TestError, name_of, size, succeeded};
+use afterimage_recorder::{Limits, RecordError, Runner, Test, TestError, name_of, size, succeeded};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::cli::{ExploreArgs, RecordArgs, TestArgs};

@@ -8,9 +8,8 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use afterimage_disk::__private::pending_before;
 use afterimage_disk::disk::{Part, Profile};
-use afterimage_disk::explain::{Crash, CrashState, Effect};
+use afterimage_disk::explain::{Crash, CrashState, EventEffect, pending_before};
 use afterimage_disk::lines::printable;
 use afterimage_recorder::recording::{Recording, named};
 use afterimage_recorder::{Limits, lay_out_without_set_id};
@@ -79,7 +78,7 @@ pub fn replay(
 
 /// Why the crash can't be one of this recording: it loses something that is not pending.
 fn misfit(recording: &Recording, crash: &Crash) -> io::Result<Option<String>> {
-    let is_garbage = |of: &&Effect| matches!(of.part, Part::Garbage(_));
+    let is_garbage = |of: &&EventEffect| matches!(of.part, Part::Garbage(_));
     let parts = || {
         crash
             .lost
@@ -94,10 +93,10 @@ fn misfit(recording: &Recording, crash: &Crash) -> io::Result<Option<String>> {
     let unordered = Crash::kill(Profile::POSIX_WORST, crash.at);
     let mut anywhere = BTreeSet::from_iter(pending_before(recording, &unordered)?);
     anywhere.extend(&on_profile);
-    let has_event = |all: &BTreeSet<Effect>, event| all.iter().any(|of| of.event == event);
+    let has_event = |all: &BTreeSet<EventEffect>, event| all.iter().any(|of| of.event == event);
     let mut events = crash.lost_events.iter().copied();
     // An ID may list more parts of an event than it has, as long as one of them exists.
-    let fitting: BTreeSet<Effect> = parts()
+    let fitting: BTreeSet<EventEffect> = parts()
         .filter(|of| anywhere.contains(of))
         .copied()
         .collect();

@@ -8,9 +8,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use afterimage_disk::explain::GapClass;
 use afterimage_disk::lines::safe_for_logs;
 use afterimage_disk::numbers::grouped;
-use afterimage_recorder::__private::{Inputs, ReplayCommand, Runner, Stage, TextOptions};
 use afterimage_recorder::recording::Recording;
-use afterimage_recorder::{Outcome, TestError, TestReport, TestResult, Trouble};
+use afterimage_recorder::{
+    Inputs, Outcome, ReplayCommand, Runner, Stage, TestError, TestReport, TestResult, TextOptions,
+    Trouble,
+};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::junit::{SUITE, write_junit};

@@ -8,9 +8,8 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use afterimage_recorder::__private::Inputs;
-use afterimage_recorder::Resume;
 use afterimage_recorder::recording::Recording;
+use afterimage_recorder::{Inputs, Resume};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -2,8 +2,7 @@
 
 use std::ffi::OsString;
 
-use afterimage_recorder::__private::Runner;
-use afterimage_recorder::Test;
+use afterimage_recorder::{Runner, Test};
 
 use crate::cli::{
     self, CopyArgs, CrashCheckArgs, OldOrNewArgs, SandboxArgs, SearchArgs, StorageArgs,

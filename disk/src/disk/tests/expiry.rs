@@ -1,7 +1,7 @@
 //! Old changes become durable without a sync.
 
 use super::*;
-use crate::__private::{AgeLimits, date_operations, expire_changes, power_cut_with_rows};
+use crate::disk::{AgeLimits, date_operations, expire_changes, power_cut_with_rows};
 
 const SECOND_US: u64 = 1_000_000;
 

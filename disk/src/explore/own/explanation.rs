@@ -17,10 +17,10 @@ use super::store::Acked;
 use super::under_test::StoreUnderTest;
 use crate::diagnostic::{Diagnostic, PLAIN, Topic};
 use crate::disk::{Fates, OpOutcome, OpRecord, Unit};
-use crate::explain::fixes::Fixes;
+use crate::explain::Fixes;
 use crate::explain::{
-    self, CheckError, CheckRequest, Effect, Finding, Options, Progress, SearchError, StateChecker,
-    Verdict,
+    self, CheckError, CheckRequest, EventEffect, Finding, Options, Progress, SearchError,
+    StateChecker, Verdict,
 };
 use crate::explore::point::CrashKind;
 use crate::lines::wrapped;
@@ -180,7 +180,7 @@ impl<'a> Recorded<'a> {
         let fixes = Fixes::verify(&self.recording, options, self, &mut outcome);
         let findings = &outcome.explained.findings;
         let diagnostics = fixes.diagnostics_with_numbers(&self.recording, findings, &self.numbers);
-        let groups = explain::text::groups(&self.recording, findings);
+        let groups = explain::groups(&self.recording, findings);
         let replayed = findings.iter().zip(diagnostics).zip(groups).filter_map(
             |((finding, mut diagnostic), group)| {
                 let mut series = series.clone();
@@ -221,7 +221,7 @@ impl<'a> Recorded<'a> {
             let mut kept = Vec::new();
             for unit in disk.pending() {
                 let (event, part) = (self.event_of(unit)?, unit.part);
-                kept.extend(crash.keeps(Effect { event, part }).then_some(unit));
+                kept.extend(crash.keeps(EventEffect { event, part }).then_some(unit));
             }
             // The report lists only the latest version of what survives, which makes a shorter key.
             let report = disk.power_cut(&Fates::Explicit(kept.into_iter().collect()));

@@ -8,7 +8,7 @@ use super::series::Series;
 use super::under_test::StoreUnderTest;
 use crate::diagnostic::{Diagnostic, EvidenceLine, PLAIN, Topic};
 use crate::disk::{FaultKind, OpKind, OpOutcome, OpRecord};
-use crate::recording::origin::Origin;
+use crate::recording::Origin;
 use crate::recording::{Recording, quoted};
 
 const STALE_CACHE: &str = "the next process started without a reboot, and read bytes from the page \

@@ -9,15 +9,23 @@ use std::time::Duration;
 use afterimage_fs::Fs;
 use serde::{Deserialize, Serialize};
 
-use super::schedule::{Schedule, Switch};
-use super::store::StopKind;
+pub use super::allows_real_io;
+pub use super::saved::SavedResult;
+pub use super::schedule::{Schedule, Switch};
+pub use super::schedules::{ScheduleOptions, explore_schedules, forwarding_acks};
+pub use super::store::StopKind;
 pub use super::switch_point::{Access, SwitchPoint};
-use crate::recording::origin::Origin;
-use crate::recording::stacks::Stacks;
+use crate::recording::Origin;
+use crate::recording::Stacks;
 
 pub trait Launcher: Sync {
     /// Runs one process to its end, and carries out its file operations on `fs`.
-    fn run(&self, launch: &Launch, fs: Arc<dyn Fs>, report: &mut dyn FnMut(Report)) -> Launched;
+    fn run(
+        &self,
+        launch: &Launch,
+        fs: Arc<dyn Fs>,
+        report: &mut dyn FnMut(LaunchReport),
+    ) -> Launched;
 
     fn has_random_addresses(&self) -> bool;
 
@@ -75,8 +83,8 @@ impl fmt::Debug for EncodedAck {
 }
 
 /// What a process does, at the moment when it does so.
-pub enum Report {
-    Turn(Caller, Deed),
+pub enum LaunchReport {
+    Turn(CallingThread, Deed),
     Ack(EncodedAck),
     /// The age of its machine at the next file operation or acknowledgement.
     Age(u64),
@@ -126,13 +134,13 @@ impl Deed {
 }
 
 #[derive(Debug, Clone)]
-pub struct Caller {
+pub struct CallingThread {
     /// Such as `thread 2 "flusher"`.
     pub thread: String,
     pub stack: Vec<usize>,
 }
 
-impl fmt::Display for Caller {
+impl fmt::Display for CallingThread {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.thread)?;
         match Origin(&Stacks::resolve(&self.stack)).describe_packages() {

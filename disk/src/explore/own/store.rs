@@ -13,7 +13,7 @@ use afterimage_fs::Fs;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::launcher::{Caller, Deed, Launched};
+use super::launcher::{CallingThread, Deed, Launched};
 use super::series::Series;
 use super::{Acks, Inconsistent, Outcome};
 use crate::disk::SimFs;
@@ -147,7 +147,7 @@ pub struct Observer {
 pub struct Turn {
     pub ops_before: usize,
     pub acks_before: usize,
-    pub caller: Caller,
+    pub caller: CallingThread,
     pub deed: Deed,
 }
 
@@ -165,7 +165,7 @@ impl Observer {
         (self.disk.op_count() - self.ops_at_start) as usize
     }
 
-    pub fn begin_turn(&self, acks_before: usize, caller: Caller, deed: Deed) {
+    pub fn begin_turn(&self, acks_before: usize, caller: CallingThread, deed: Deed) {
         let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
         turns.push(Turn {
             ops_before: self.ops(),

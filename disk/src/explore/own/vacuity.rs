@@ -7,16 +7,15 @@ use super::process::{self, ProcessRun};
 use super::store::{Ack, Role, StopKind};
 use super::under_test::{StoreUnderTest, lock};
 use super::{Failure, coverage};
-use crate::disk::spoil::{Spoiled, saves_only_names};
 use crate::disk::unverified::{Save, ignored_kind, saves_of_each_kind};
-use crate::disk::{OpKind, OpOutcome, OpRecord, SimFs};
+use crate::disk::{OpKind, OpOutcome, OpRecord, SimFs, Spoiled, saves_only_names};
 use crate::explore::point::CrashKind;
 use crate::explore::search::Counts;
 use crate::interposer::INTERPOSER;
 use crate::lines::wrapped;
 use crate::numbers::plural;
 use crate::real_io::{RealIoError, RealIoGuard};
-use crate::recording::logs::torn_logs;
+use crate::recording::torn_logs;
 use crate::recording::{Recording, role};
 
 const NOT_SIMULATED: &str = "Only `afterimage_disk::std_fs` and the `Fs` that the closures are \

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicI32, AtomicU32, AtomicU64, AtomicUsize};
 use std::sync::{Mutex, MutexGuard, OnceLock};
 
-use afterimage_disk::__private::{Access, Deed, Launch, ThreadReport};
+use afterimage_disk::explore::launcher::{Access, Deed, Launch, ThreadReport};
 use libc::*;
 
 use super::blocked::EndlessWait;

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
-use afterimage_disk::__private::{Caller, Launched};
+use afterimage_disk::explore::launcher::{CallingThread, Launched};
 use serde::{Deserialize, Serialize};
 
 use super::holders::LockWord;
@@ -59,7 +59,7 @@ enum Need {
 }
 
 struct BlockedThread {
-    caller: Caller,
+    caller: CallingThread,
     wait: EndlessWait,
     word: Option<LockWord>,
     need: Need,
@@ -93,7 +93,7 @@ fn run_the_same_code(one: &[usize], other: &[usize]) -> bool {
 }
 
 impl Blocked {
-    pub fn add(&mut self, caller: Caller, mut wait: EndlessWait) {
+    pub fn add(&mut self, caller: CallingThread, mut wait: EndlessWait) {
         self.all.push((wait, caller.stack.clone()));
         let word = |address, is_rw_lock| {
             Some(LockWord {

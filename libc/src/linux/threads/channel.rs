@@ -4,7 +4,7 @@
 
 use std::io::{self, ErrorKind};
 
-use afterimage_disk::__private::{Deed, EncodedAck, Launch, Launched};
+use afterimage_disk::explore::launcher::{Deed, EncodedAck, Launch, Launched};
 use libc::*;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -9,7 +9,7 @@ use std::panic::Location;
 use std::sync::Arc;
 use std::time::Duration;
 
-use afterimage_disk::__private::{
+use afterimage_disk::explore::launcher::{
     EncodedAck, SavedResult, ScheduleOptions, Timers, allows_real_io, explore_schedules,
     forwarding_acks,
 };

@@ -1,7 +1,7 @@
 //! Finds the threads that hold a lock of Rust's standard library. Its word does not name them, so a run is
 //! repeated with a trap at each atomic, and each change of the word is put down to the thread that made it.
 
-use afterimage_disk::__private::SwitchPoint;
+use afterimage_disk::explore::launcher::SwitchPoint;
 use serde::{Deserialize, Serialize};
 
 use super::scheduler::Id;

@@ -12,11 +12,12 @@ use std::process::{Child, Command, ExitStatus};
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 use std::{env, thread};
 
-use afterimage_disk::__private::{
-    CopyGuard, Entrance, Launch, Launched, Launcher, Report, Schedule, StopKind, Tracing,
+use afterimage_disk::explore::launcher::{
+    Launch, LaunchReport, Launched, Launcher, Schedule, StopKind, Tracing,
 };
 use afterimage_disk::fs::Fs;
 use afterimage_disk::lines::safe_for_logs;
+use afterimage_disk::real_io::{CopyGuard, Entrance};
 
 use super::atomics::{Module, PATCHES};
 use super::blocked::Waits;
@@ -100,7 +101,7 @@ impl Templates {
         channel: Channel,
         launch: &Launch,
         fs: Arc<dyn Fs>,
-        report: &mut dyn FnMut(Report),
+        report: &mut dyn FnMut(LaunchReport),
     ) -> io::Result<(Launched, Option<ExitStatus>)> {
         self.start(channel, launch, Vec::new())?;
         let (mut server, mut transcript) =
@@ -191,7 +192,12 @@ impl Templates {
 }
 
 impl Launcher for Templates {
-    fn run(&self, launch: &Launch, fs: Arc<dyn Fs>, report: &mut dyn FnMut(Report)) -> Launched {
+    fn run(
+        &self,
+        launch: &Launch,
+        fs: Arc<dyn Fs>,
+        report: &mut dyn FnMut(LaunchReport),
+    ) -> Launched {
         let mut template = self.take();
         let served = self.serve(template.channel(), launch, fs, report);
         let output = template.take_output();

@@ -3,11 +3,10 @@
 use std::sync::{Arc, Mutex, OnceLock};
 use std::{io, thread};
 
-use afterimage_disk::__private::{
-    Deed, EncodedAck, Launched, StopKind, begin_run, write_back_maps,
-};
 use afterimage_disk::explore::Outcome;
+use afterimage_disk::explore::launcher::{Deed, EncodedAck, Launched, StopKind};
 use afterimage_disk::fs::Fs;
+use afterimage_disk::interposer::{begin_run, write_back_maps};
 use afterimage_disk::panics;
 use afterimage_disk::std_fs::{self, Disk};
 use serde::de::DeserializeOwned;

@@ -1,7 +1,7 @@
 //! What the scheduler notes of a run, for the search and for replay keys. All its memory is allocated at
 //! the start, and is the same whatever is asked for.
 
-use afterimage_disk::__private::{Launched, Switch, SwitchPoint, Tracing};
+use afterimage_disk::explore::launcher::{Launched, Switch, SwitchPoint, Tracing};
 
 const SWITCHES_MAX: usize = 2000;
 const POINTS_MAX: usize = 100_000;

@@ -9,8 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use afterimage_disk::fs::__private::take_requested_range;
-use afterimage_disk::fs::{Advice, File, Fs, Inode, Lock, SyncMode};
+use afterimage_disk::fs::{Advice, File, Fs, Inode, Lock, SyncMode, take_requested_range};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

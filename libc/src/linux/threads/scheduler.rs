@@ -1,7 +1,7 @@
 //! What each thread waits for, the simulated time, and which thread runs next. No thread is touched
 //! here. Only `add` allocates, because a step may come from within the allocator.
 
-use afterimage_disk::__private::{
+use afterimage_disk::explore::launcher::{
     Access, Deed, Launch, Launched, Switch, SwitchPoint, Timers, Tracing,
 };
 

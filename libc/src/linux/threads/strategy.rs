@@ -2,7 +2,7 @@
 //! 2010). There, the thread of the highest priority runs, and at a few steps its priority drops. PCT
 //! needs the length of the run to place those steps; we draw their frequency instead.
 
-use afterimage_disk::__private::{Schedule, Switch, SwitchPoint};
+use afterimage_disk::explore::launcher::{Schedule, Switch, SwitchPoint};
 use afterimage_disk::rng::SimRng;
 
 use super::scheduler::{Id, Step, Wait};

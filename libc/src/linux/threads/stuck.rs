@@ -2,7 +2,8 @@
 
 use std::fmt::Write;
 
-use afterimage_disk::__private::{Caller, Stacks};
+use afterimage_disk::explore::launcher::CallingThread;
+use afterimage_disk::recording::Stacks;
 use serde::{Deserialize, Serialize};
 
 use super::baton::Table;
@@ -104,7 +105,7 @@ impl Waiter {
     }
 }
 
-pub(super) fn describe(halt: Halt, waiters: &[(Caller, Waiter)]) -> String {
+pub(super) fn describe(halt: Halt, waiters: &[(CallingThread, Waiter)]) -> String {
     let mut text = match halt {
         Halt::Deadlock => "deadlock: no thread can run".to_owned(),
         Halt::WorkerDeadlock => {

@@ -7,8 +7,8 @@ use std::panic::{self, Location};
 use std::sync::LazyLock;
 use std::{env, fs, io, thread};
 
-use afterimage_disk::__private::SavedResult;
 use afterimage_disk::explore::ExploredSchedules;
+use afterimage_disk::explore::launcher::SavedResult;
 use libc::*;
 use serde::{Deserialize, Serialize};
 

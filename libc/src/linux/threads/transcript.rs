@@ -3,7 +3,10 @@
 use std::io;
 use std::sync::OnceLock;
 
-use afterimage_disk::__private::{Caller, Deed, Launch, Launched, Report, StopKind, on_behalf_of};
+use afterimage_disk::explore::launcher::{
+    CallingThread, Deed, Launch, LaunchReport, Launched, StopKind,
+};
+use afterimage_disk::recording::on_behalf_of;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::blocked::Blocked;
@@ -21,11 +24,11 @@ const BYTES_PER_US: usize = 30;
 
 pub(super) struct Transcript<'a> {
     launch: &'a Launch,
-    report: &'a mut dyn FnMut(Report),
+    report: &'a mut dyn FnMut(LaunchReport),
     /// The thread that a trace has named last.
     last_thread: String,
     calls: Vec<String>,
-    waiters: Vec<(Caller, Waiter)>,
+    waiters: Vec<(CallingThread, Waiter)>,
     pub blocked: Blocked,
     panics: Panics,
     cost_us: u64,
@@ -40,7 +43,7 @@ pub(super) fn in_sequence(first: Option<String>, second: Option<String>) -> Opti
 }
 
 impl<'a> Transcript<'a> {
-    pub fn new(launch: &'a Launch, report: &'a mut dyn FnMut(Report)) -> Self {
+    pub fn new(launch: &'a Launch, report: &'a mut dyn FnMut(LaunchReport)) -> Self {
         Transcript {
             launch,
             report,
@@ -85,14 +88,18 @@ impl<'a> Transcript<'a> {
                         .then(|| format!("{thread}: ack {}", ack.text)),
                 );
                 self.turn(thread, &stack, Deed::Changes);
-                on_behalf_of(stack, || (self.report)(Report::Ack(ack)));
+                on_behalf_of(stack, || (self.report)(LaunchReport::Ack(ack)));
             }
             Message::Note(id, deed) => {
                 self.last_thread.clear();
                 self.turn(format!("thread {}", id + 1), &stack, deed);
             }
-            Message::Waits(thread, waiter) => self.waiters.push((Caller { thread, stack }, waiter)),
-            Message::Blocked(thread, wait) => self.blocked.add(Caller { thread, stack }, wait),
+            Message::Waits(thread, waiter) => {
+                self.waiters.push((CallingThread { thread, stack }, waiter))
+            }
+            Message::Blocked(thread, wait) => {
+                self.blocked.add(CallingThread { thread, stack }, wait)
+            }
             Message::Panics(id, text) => self.panics.begin(id, text),
             Message::Catches(id) => self.panics.catch(id, stack),
             Message::End(launched, halt) => {
@@ -113,7 +120,7 @@ impl<'a> Transcript<'a> {
 
     /// Returns the sender's name.
     fn note_time(&mut self, sender: Sender) -> String {
-        (self.report)(Report::Age(
+        (self.report)(LaunchReport::Age(
             self.launch.age_ns.saturating_add(sender.now_ns),
         ));
         sender.thread
@@ -123,8 +130,8 @@ impl<'a> Transcript<'a> {
         let is_repeat = deed == Deed::Changes
             && std::mem::replace(&mut self.last_thread, thread.clone()) == thread;
         if self.launch.wants_stacks && !is_repeat {
-            (self.report)(Report::Turn(
-                Caller {
+            (self.report)(LaunchReport::Turn(
+                CallingThread {
                     thread,
                     stack: stack.to_vec(),
                 },

@@ -8,7 +8,7 @@ use rustix::fs::FallocateFlags;
 
 use super::{New, Result, Tree};
 use crate::capture::node::Kind;
-use crate::capture::{Call, CallKind, Decision, FaultHook, space};
+use crate::capture::{CallKind, Decision, FaultHook, FileCall, space};
 use crate::recording::{FileId, Op};
 
 /// A directory's node, and a name in it.
@@ -131,7 +131,7 @@ impl Tree {
     }
 
     /// `None`: the call is going to fail, or to leave no operation.
-    fn describe(&self, intent: Intent<'_>) -> Option<Call> {
+    fn describe(&self, intent: Intent<'_>) -> Option<FileCall> {
         let (kind, path, what) = match intent {
             Intent::Create(..) | Intent::CreateUnnamed(_) | Intent::Link(..) => {
                 self.describe_new_name(intent)?
@@ -179,7 +179,7 @@ impl Tree {
             _ => (),
         }
         let continues = matches!(intent, Intent::Write { continues, .. } if continues);
-        Some(Call {
+        Some(FileCall {
             kind,
             path,
             what,

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use afterimage_disk::__private::{Save, changed_paths, ignored_kind, saves_of_each_kind};
+use afterimage_disk::disk::unverified::{Save, changed_paths, ignored_kind, saves_of_each_kind};
 
 use super::diff::lines_added;
 use super::kinds::first_word;

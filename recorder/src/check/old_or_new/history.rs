@@ -5,8 +5,7 @@ mod others;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use afterimage_disk::__private::entries_at;
-use afterimage_disk::disk::{Kind, SimFs};
+use afterimage_disk::disk::{Kind, SimFs, entries_at};
 
 use super::successors::{Candidates, Successors, Written};
 use super::{Content, FILE, OldOrNew, Rule, Untestable, Version, files};

@@ -1,6 +1,6 @@
 //! Puts a [`FaultReport`] into words: its findings as diagnostics, and remarks on what was tried.
 
-use afterimage_disk::__private::{Diagnostic, EvidenceLine, Topic};
+use afterimage_disk::diagnostic::{Diagnostic, EvidenceLine, Topic};
 use afterimage_disk::numbers::{grouped, plural};
 
 use super::changes::instructions;

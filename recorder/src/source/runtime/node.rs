@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
+use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 
 use super::{Attached, Caller, FrameProvider, Line, Reader, Runtime, wants_more};
@@ -173,22 +174,10 @@ fn parse(frame: &str) -> Option<(String, u32, &str)> {
     let (place, _column) = place.rsplit_once(':')?;
     let (file, line) = place.rsplit_once(':')?;
     let file = match file.strip_prefix("file://") {
-        Some(url) => unescape(url)?,
+        Some(url) => percent_decode_str(url).decode_utf8().ok()?.into_owned(),
         None => file.to_owned(),
     };
     let function = function.split(" [as ").next()?.rsplit(['.', ' ']).next()?;
     let function = function.trim_start_matches("<anonymous>");
     Some((file, line.parse().ok()?, function))
-}
-
-/// Decodes the `%20` and the like of a URL's path.
-fn unescape(url: &str) -> Option<String> {
-    let mut parts = url.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let (digits, rest) = part.split_at_checked(2)?;
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
-        bytes.extend_from_slice(rest.as_bytes());
-    }
-    String::from_utf8(bytes).ok()
 }

@@ -2,11 +2,10 @@
 //! sync is missing. The data is embedded as JSON, which `program.js` renders. The frame that it shares
 //! with the report of a simulated run is in `afterimage_sim::runner::page`.
 
-use afterimage_disk::__private::PLAIN;
+use afterimage_disk::diagnostic::PLAIN;
 use afterimage_disk::explain::Report;
 use afterimage_disk::numbers::plural;
-use afterimage_recorder::__private::{FindingList, TextOptions, listed_findings};
-use afterimage_recorder::TestResult;
+use afterimage_recorder::{FindingList, TestResult, TextOptions, listed_findings};
 use afterimage_sim::runner::page::Page;
 use serde_json::json;
 

@@ -9,7 +9,7 @@ use super::summary::ThreadNotes;
 use crate::disk::{Kind, SimFs};
 use crate::explore::own::Failure;
 use crate::explore::own::launcher::{
-    EncodedAck, Launch, Launched, Launcher, Report, Timers, Tracing,
+    EncodedAck, Launch, LaunchReport, Launched, Launcher, Timers, Tracing,
 };
 use crate::explore::own::process::ProcessRun;
 use crate::explore::own::schedule::{Key, Schedule};
@@ -172,14 +172,14 @@ impl Store for ScheduledStore<'_> {
             let ops_at_start = disk.op_count();
             let mut ages_ns = BTreeMap::from([(0, age_ns)]);
             let mut take = |report| match report {
-                Report::Turn(caller, deed) if let Some(it) = &observer => {
+                LaunchReport::Turn(caller, deed) if let Some(it) = &observer => {
                     it.begin_turn(ack_count, caller, deed);
                 }
-                Report::Turn(..) => {}
-                Report::Age(age_ns) => {
+                LaunchReport::Turn(..) => {}
+                LaunchReport::Age(age_ns) => {
                     ages_ns.insert((disk.op_count() - ops_at_start) as usize, age_ns);
                 }
-                Report::Ack(ack) => {
+                LaunchReport::Ack(ack) => {
                     ack_count += 1;
                     acks.ack(ack);
                 }

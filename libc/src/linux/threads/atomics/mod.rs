@@ -11,7 +11,7 @@ mod scan;
 use std::cell::Cell;
 use std::io;
 
-use afterimage_disk::__private::Access;
+use afterimage_disk::explore::launcher::Access;
 use libc::*;
 
 pub(super) use self::module::Module;

@@ -7,7 +7,7 @@
 use std::io;
 use std::os::unix::fs::FileExt;
 
-use afterimage_disk::__private::Access;
+use afterimage_disk::explore::launcher::Access;
 use iced_x86::{Code, Decoder, DecoderOptions, Mnemonic, OpKind, Register};
 use libc::*;
 use serde::{Deserialize, Serialize};

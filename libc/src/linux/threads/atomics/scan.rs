@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::CStr;
 use std::sync::LazyLock;
 
-use afterimage_disk::__private::Access;
+use afterimage_disk::explore::launcher::Access;
 use iced_x86::{Code, Decoder, DecoderOptions, Instruction, Mnemonic, OpKind, Register};
 use libc::*;
 use serde::{Deserialize, Serialize};

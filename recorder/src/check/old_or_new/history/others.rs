@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use afterimage_disk::__private::{destination, is_within};
+use afterimage_disk::explain::{destination, is_within};
 
 use super::super::LINK;
 use super::{Content, FILE, History, OldOrNew, Recording, Rule, Untestable, Version, Written};

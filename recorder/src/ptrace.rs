@@ -8,17 +8,17 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
+use afterimage_syscalls::Call;
+use afterimage_syscalls::seccomp::{ARCHS, X32, install_filter};
 use libc::{c_int, c_long, c_void};
 use rustix::io::{Errno, retry_on_intr};
 use rustix::net::{RecvFlags, SendFlags, recv, send};
 use rustix::process::{Pid, WaitOptions, WaitStatus, wait};
 
-use super::Call;
-use crate::seccomp::{ARCHS, X32, install_filter};
 use crate::sys::checked;
 
 /// Where a thread is stopped.
-pub enum Stop {
+pub(crate) enum Stop {
     Entry(Call),
     /// The end of a call, with its result.
     Exit(i64),
@@ -26,7 +26,7 @@ pub enum Stop {
 }
 
 /// `PTRACE_EVENT_STOP`: a new thread, or one that job control has stopped.
-pub const EVENT_STOP: c_int = 128;
+pub(crate) const EVENT_STOP: c_int = 128;
 const SEIZE: c_int = 0x4206;
 const LISTEN: c_int = 0x4208;
 
@@ -36,11 +36,11 @@ const PTRACE_SETREGSET: c_int = 0x4205;
 const NT_PRSTATUS: usize = 1; // selects the general-purpose registers
 
 /// A process's id, and whether it has a filter.
-pub type Hello = [[u8; 4]; 2];
+pub(crate) type Hello = [[u8; 4]; 2];
 
 /// Makes the child install `filter` if it can, send a [`Hello`], and wait for a byte that says
 /// whether it is traced.
-pub fn wait_for_tracer(
+pub(crate) fn wait_for_tracer(
     command: &mut Command,
     socket: UnixStream,
     filter: Option<Vec<libc::sock_filter>>,
@@ -82,7 +82,7 @@ pub fn seize(process: Pid, more_options: c_int) -> io::Result<()> {
 }
 
 /// Waits for the children and tracees of this thread, but not of others. `None`: all have ended.
-pub fn next_event() -> io::Result<Option<(Pid, WaitStatus)>> {
+pub(crate) fn next_event() -> io::Result<Option<(Pid, WaitStatus)>> {
     let own = WaitOptions::from_bits_retain((libc::__WALL | libc::__WNOTHREAD).cast_unsigned());
     match retry_on_intr(|| wait(own)) {
         Err(Errno::CHILD) => Ok(None),
@@ -91,7 +91,7 @@ pub fn next_event() -> io::Result<Option<(Pid, WaitStatus)>> {
 }
 
 /// It is no error if ptrace failed because the thread was killed meanwhile. `wait` will report that.
-pub fn unless_gone(result: io::Result<()>) -> io::Result<()> {
+pub(crate) fn unless_gone(result: io::Result<()>) -> io::Result<()> {
     match result {
         Err(error) if Errno::from_io_error(&error) == Some(Errno::SRCH) => Ok(()),
         result => result,
@@ -100,7 +100,7 @@ pub fn unless_gone(result: io::Result<()>) -> io::Result<()> {
 
 /// Lets a stopped thread run. It gets the signal, unless that is 0. `stops_at_call`: it stops when
 /// its current system call ends, or the next one begins.
-pub fn resume(thread: Pid, signal: c_int, stops_at_call: bool) -> io::Result<()> {
+pub(crate) fn resume(thread: Pid, signal: c_int, stops_at_call: bool) -> io::Result<()> {
     let how = if stops_at_call {
         libc::PTRACE_SYSCALL
     } else {
@@ -111,7 +111,7 @@ pub fn resume(thread: Pid, signal: c_int, stops_at_call: bool) -> io::Result<()>
 }
 
 /// Leaves a thread that job control has stopped as it is, until it gets `SIGCONT`.
-pub fn stay_stopped(thread: Pid) -> io::Result<()> {
+pub(crate) fn stay_stopped(thread: Pid) -> io::Result<()> {
     // SAFETY: this request takes no pointers.
     unsafe { request(LISTEN, thread.as_raw_pid(), 0, 0) }
 }
@@ -121,12 +121,12 @@ pub fn stay_stopped(thread: Pid) -> io::Result<()> {
 struct Foreign;
 
 /// Whether the error is about a program of another architecture, whose calls have other numbers.
-pub fn is_foreign(error: &io::Error) -> bool {
+pub(crate) fn is_foreign(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|inner| inner.is::<Foreign>())
 }
 
 /// At an `exec` event: the thread's former id. An `exec` gives it the id of the main thread.
-pub fn id_before_exec(thread: Pid) -> io::Result<Option<Pid>> {
+pub(crate) fn id_before_exec(thread: Pid) -> io::Result<Option<Pid>> {
     let mut number: libc::c_ulong = 0;
     let thread = thread.as_raw_nonzero().get();
     // SAFETY: the kernel writes one number of this type.
@@ -138,7 +138,7 @@ pub fn id_before_exec(thread: Pid) -> io::Result<Option<Pid>> {
 }
 
 /// Reads why a thread is stopped.
-pub fn stop_reason(thread: Pid) -> io::Result<Stop> {
+pub(crate) fn stop_reason(thread: Pid) -> io::Result<Stop> {
     const ENTRY: u8 = 1;
     const EXIT: u8 = 2;
     const SECCOMP: u8 = 3;
@@ -167,7 +167,7 @@ pub fn stop_reason(thread: Pid) -> io::Result<Stop> {
 
 /// The registers of a thread that is stopped at a system call.
 #[derive(Clone, Copy)]
-pub struct Registers(libc::user_regs_struct);
+pub(crate) struct Registers(libc::user_regs_struct);
 
 impl Registers {
     pub fn of(thread: Pid) -> io::Result<Registers> {

@@ -1,6 +1,6 @@
 //! Ends the work when the machine refuses a thread. That says nothing about the code under test, so it
-//! must never become a verdict. The released functions that start threads return no `Result`, so the
-//! refusal unwinds through them.
+//! must never become a verdict. A test starts threads through functions without a `Result`, such as
+//! `Explore::run`, so the refusal unwinds through them.
 
 use std::cell::Cell;
 use std::io;
