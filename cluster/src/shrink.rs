@@ -1,8 +1,10 @@
 //! Proposes smaller plans for real programs, whose runs are too slow for the other strategies.
 
-use afterimage_sim::__private::external::{CoarseWay, edited};
-use afterimage_sim::__private::script::IDS_PER_EPISODE;
-use afterimage_sim::__private::{Outcome, Plan, Step};
+use afterimage_sim::execute::CoarseWay;
+use afterimage_sim::generate::script::IDS_PER_EPISODE;
+use afterimage_sim::plan::{Plan, Step};
+use afterimage_sim::report::RunReport;
+use afterimage_sim::shrink::edited;
 
 use crate::model::ProgramOutcome;
 
@@ -38,7 +40,7 @@ fn endings(plan: &Plan) -> Vec<usize> {
 }
 
 /// Candidates that end before an episode. Up to there, their runs are the same as the failed run.
-fn first_only(failed: &Outcome) -> Vec<Plan> {
+fn first_only(failed: &RunReport) -> Vec<Plan> {
     let ending_before = |at: usize| {
         edited(&failed.resolved, |plan| {
             plan.cluster.duration_ms = plan.steps[at].at_ms;
@@ -53,7 +55,7 @@ fn first_only(failed: &Outcome) -> Vec<Plan> {
 
 /// Candidates without the first episodes. That changes the timing of the rest, and a failure often
 /// needs luck, so each is tried at several times.
-fn last_only(failed: &Outcome) -> Vec<Plan> {
+fn last_only(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
     let mut candidates = Vec::new();
     for at in beginnings(plan).into_iter().skip(1).rev() {
@@ -72,12 +74,12 @@ fn last_only(failed: &Outcome) -> Vec<Plan> {
 }
 
 /// Candidates with one adapter, and with two.
-fn fewer_adapters(failed: &Outcome) -> Vec<Plan> {
+fn fewer_adapters(failed: &RunReport) -> Vec<Plan> {
     let with = |count| edited(&failed.resolved, |plan| plan.workload.clients = count);
     (1..failed.programs().adapters.min(3)).map(with).collect()
 }
 
-fn nothing_kept(failed: &Outcome) -> Vec<Plan> {
+fn nothing_kept(failed: &RunReport) -> Vec<Plan> {
     vec![failed.resolved.with_nothing_kept()]
 }
 

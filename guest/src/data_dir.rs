@@ -18,8 +18,8 @@ use std::rc::{Rc, Weak};
 
 use afterimage_disk::__private::{cached_len, write_buffered};
 use afterimage_disk::disk::{Kind, OpenFile, Process, SimFs, is_injected};
-use afterimage_disk::fs::File as _;
-use afterimage_disk::recording::Rights;
+use afterimage_disk::fs::{File as _};
+use afterimage_disk::recording::{Rights};
 use rustix::fs::{SeekFrom, seek};
 use rustix::io::Errno;
 

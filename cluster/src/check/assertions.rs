@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use afterimage_host::NodeId;
-use afterimage_sim::__private::external::interned;
-use afterimage_sim::__private::{Finding, RuleId};
+use afterimage_sim::plan::interned;
+use afterimage_sim::report::Finding;
+use afterimage_sim::verdict::RuleId;
 use serde::Deserialize;
 use serde_json::Value;
 

@@ -5,7 +5,8 @@ use std::process::ExitStatus;
 
 use afterimage_disk::disk::OpOutcome;
 use afterimage_host::NodeId;
-use afterimage_sim::__private::{Finding, RuleId};
+use afterimage_sim::report::Finding;
+use afterimage_sim::verdict::RuleId;
 
 use crate::model::Exemption;
 

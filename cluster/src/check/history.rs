@@ -4,8 +4,8 @@ use afterimage_history::{
     AnomalyKind, CollectionHistory, CollectionVerdict, History, Isolation, Judgement, LogFlaw,
     LogHistory, Operations, Semantics, TransactionHistory, check_with,
 };
-use afterimage_sim::__private::{Finding, RuleId};
-use afterimage_sim::verdict::Invariant;
+use afterimage_sim::report::Finding;
+use afterimage_sim::verdict::{Invariant, RuleId};
 
 use super::wrong_read::{self, Answerers};
 use crate::model::{Conflict, Headline, ProgramFinding, excerpt};

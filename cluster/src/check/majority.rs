@@ -7,7 +7,8 @@
 use std::collections::BTreeSet;
 
 use afterimage_host::NodeId;
-use afterimage_sim::__private::{Finding, RuleId};
+use afterimage_sim::report::Finding;
+use afterimage_sim::verdict::RuleId;
 
 use crate::model::{Exemption, ProgramFinding};
 

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use afterimage_history::{Done, LiveEntry};
 use afterimage_host::NodeId;
-use afterimage_sim::__private::{Finding, RuleId};
+use afterimage_sim::report::Finding;
+use afterimage_sim::verdict::RuleId;
 
 use self::SinceHealing::{Succeeded, Tried, Untried};
 use crate::model::GuestRole;

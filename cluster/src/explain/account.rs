@@ -2,8 +2,9 @@
 
 use afterimage_disk::__private::safe_line;
 use afterimage_history::Unit;
-use afterimage_sim::__private::Outcome;
-use afterimage_sim::__private::external::{Account, failed_event};
+use afterimage_sim::explain::failed_event;
+use afterimage_sim::report::RunReport;
+use afterimage_sim::walkthrough::Account;
 
 use super::lost_writes::{self, Reruns};
 use super::whole_trace::WholeTrace;
@@ -11,7 +12,7 @@ use super::{settings, story};
 use crate::model::{LogFocus, ProgramOutcome};
 
 /// `None` if the run has not failed, or has no trace. Without `reruns`, no cause is looked for.
-pub fn account(failed: &Outcome, reruns: Option<&Reruns>) -> Option<Account> {
+pub fn account(failed: &RunReport, reruns: Option<&Reruns>) -> Option<Account> {
     let (trace, violation) = (WholeTrace::of(failed)?, failed.violation.as_ref()?);
     let last_event = failed_event(trace.walkthrough)?;
     let verdict = failed.programs().failures().next()?;

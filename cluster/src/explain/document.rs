@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use afterimage_history::Done;
-use afterimage_sim::__private::Outcome;
+use afterimage_sim::report::RunReport;
 use afterimage_sim::walkthrough::Story;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -116,7 +116,7 @@ struct Ends {
 
 /// Puts the programs' lines among the `events` of a document.
 pub fn complete_document(
-    outcome: &Outcome,
+    outcome: &RunReport,
     story: Option<&Story>,
     run: &mut Value,
     events: &mut Vec<Value>,

@@ -8,8 +8,10 @@ use afterimage_disk::__private::{SyncTarget, safe_line};
 use afterimage_disk::disk::CrashReport;
 use afterimage_disk::explain::user_frame;
 use afterimage_disk::recording::Frame;
-use afterimage_sim::__private::external::{Fate, fates_at, keeping_all_writes};
-use afterimage_sim::__private::{Finding, Plan, Runner};
+use afterimage_sim::execute::Runner;
+use afterimage_sim::explain::Fate;
+use afterimage_sim::plan::Plan;
+use afterimage_sim::report::Finding;
 use afterimage_sim::run::RunOptions;
 use afterimage_sim::verdict::Verdict;
 use afterimage_sim::walkthrough::{Story, Tone};
@@ -47,7 +49,7 @@ pub(super) fn blame(
         return Vec::new();
     };
     let timings = runner.budgets().timings;
-    let keeps_all = keeping_all_writes(runner.options());
+    let keeps_all = runner.options().keeping_all_writes();
     if !passes(runner, plan, keeps_all, 0..1) {
         return Vec::new();
     }
@@ -105,7 +107,7 @@ fn suspects<'a>(
     let is_lost = |call: &&UnsyncedCall| {
         cuts.iter().any(|(at, _)| {
             (trace.events[*at].record.node, trace.moment(*at).0) == (Some(call.node), call.cut_us)
-                && Fate::lost(&fates_at(trace.walkthrough, *at)).any(|fate| fate.is_of(&call.op))
+                && Fate::lost(&trace.walkthrough.fates_at(*at)).any(|fate| fate.is_of(&call.op))
         })
     };
     let mut calls = Vec::from_iter(trace.programs.unsynced.iter().filter(is_lost));

@@ -1,12 +1,12 @@
 //! Names the settings of the plan and of the cluster file that a reader should know to judge a failure.
 
-use afterimage_sim::__private::Outcome;
+use afterimage_sim::report::RunReport;
 use afterimage_sim::walkthrough::Story;
 
 use crate::model::{Headline, ProgramFinding, ProgramOutcome};
 
 /// Adds facts to the story's reason. None of them is claimed to be the cause.
-pub(super) fn remark(failed: &Outcome, verdict: &ProgramFinding, story: &mut Story) {
+pub(super) fn remark(failed: &RunReport, verdict: &ProgramFinding, story: &mut Story) {
     let facts = failed.programs();
     let remarks = [
         (verdict.headline == Headline::StaleCopy).then(|| {

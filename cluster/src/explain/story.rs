@@ -2,10 +2,9 @@
 
 use afterimage_disk::__private::{AgeLimits, Effect, FateRow, safe_line};
 use afterimage_disk::disk::CrashReport;
-use afterimage_sim::__private::external::{
-    Fate, capital, fates_at, losses, omission, power_cut, step_notes,
-};
-use afterimage_sim::__private::{Finding, Plan};
+use afterimage_sim::explain::{Fate, capital, losses, power_cut, step_notes};
+use afterimage_sim::plan::Plan;
+use afterimage_sim::report::Finding;
 use afterimage_sim::verdict::Invariant;
 use afterimage_sim::walkthrough::{Note, Story, Tone};
 
@@ -90,7 +89,7 @@ pub(super) fn tell(
             .power_cuts()
             .take_while(|(at, _)| *at <= last_event)
             .filter_map(|(at, _)| {
-                let cut = &fates_at(trace.walkthrough, at);
+                let cut = &trace.walkthrough.fates_at(at);
                 let text = format!(
                     "The power of n{} is cut. {}{}{}",
                     trace.events[at].record.node?,
@@ -117,7 +116,7 @@ pub(super) fn tell(
     notes.sort_by_key(|note| trace.moment(note.at));
     Story {
         finding,
-        reason: omission(trace.walkthrough).unwrap_or_default(),
+        reason: trace.walkthrough.omission().unwrap_or_default(),
         fix: "",
         notes,
         entry: None,

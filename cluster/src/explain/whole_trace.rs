@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_sim::__private::Outcome;
+use afterimage_sim::report::RunReport;
 use afterimage_sim::walkthrough::{TraceLine, Walkthrough};
 
 use crate::model::{LineKind, OldestLoss, ProgramLine, ProgramOutcome, ProgramTrace};
@@ -18,7 +18,7 @@ pub(super) struct WholeTrace<'a> {
 
 impl<'a> WholeTrace<'a> {
     /// `None` if the run has kept no trace.
-    pub fn of(outcome: &'a Outcome) -> Option<Self> {
+    pub fn of(outcome: &'a RunReport) -> Option<Self> {
         let walkthrough = outcome.walkthrough.as_ref()?;
         Some(WholeTrace {
             walkthrough,

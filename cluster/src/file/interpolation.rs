@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::path::Path;
 
-use afterimage_sim::__private::encoding::decode;
-use afterimage_sim::__private::line_of;
+use afterimage_sim::plan::seed_file::line_of;
+use afterimage_sim::user_files::encoding::decode;
 
 const NESTING_MAX: usize = 32;
 const VALUE_BYTES_MAX: usize = 1 << 20;

@@ -15,7 +15,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use afterimage_history::{Collection, DataModel, ModelName};
-use afterimage_sim::__private::line_of;
+use afterimage_sim::plan::seed_file::line_of;
 use serde::Deserialize;
 use toml::Spanned;
 

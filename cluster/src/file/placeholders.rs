@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use afterimage_sim::__private::line_of;
+use afterimage_sim::plan::seed_file::line_of;
 
 use crate::model::GuestRole;
 

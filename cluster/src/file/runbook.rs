@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use afterimage_host::NodeId;
-use afterimage_sim::__private::external::ActionName;
+use afterimage_sim::plan::ActionName;
 use serde::Deserialize;
 use toml::{Spanned, Value};
 

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use afterimage_history::DataModel;
-use afterimage_sim::__private::external::FLOOD_MAX;
+use afterimage_sim::plan::FLOOD_MAX;
 use serde::Deserialize;
 use toml::Spanned;
 

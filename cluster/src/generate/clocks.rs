@@ -1,7 +1,7 @@
 //! The episodes that set wall clocks wrong.
 
-use afterimage_sim::__private::script::JUMP_MS_MAX;
-use afterimage_sim::__private::{Action, Target};
+use afterimage_sim::generate::script::JUMP_MS_MAX;
+use afterimage_sim::plan::{Action, Target};
 
 use super::episodes::Episodes;
 use crate::model::FaultClass;

@@ -1,7 +1,7 @@
 //! The episodes that make a disk slow, failing or full.
 
 use afterimage_disk::disk::{FailTrigger, FaultKind};
-use afterimage_sim::__private::Action;
+use afterimage_sim::plan::Action;
 
 use super::episodes::Episodes;
 use crate::model::FaultClass;

@@ -3,10 +3,8 @@
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use afterimage_sim::__private::external::ExternalSetup;
-use afterimage_sim::__private::script::Script;
-use afterimage_sim::__private::{Action, Side, Step, Target};
-use afterimage_sim::plan::Milestone;
+use afterimage_sim::generate::script::Script;
+use afterimage_sim::plan::{Action, ExternalSetup, Milestone, Side, Step, Target};
 
 use super::operations::Agenda;
 use crate::file::ClusterFile;

@@ -1,8 +1,7 @@
 //! Draws the episode that tests a cluster file's `available_within`.
 
-use afterimage_sim::__private::external::{Handling, every_message};
-use afterimage_sim::__private::script::{apart, side_of};
-use afterimage_sim::__private::{Action, Side, Target};
+use afterimage_sim::generate::script::{apart, side_of};
+use afterimage_sim::plan::{Action, Handling, MessageKind, Side, Target};
 
 use super::episodes::Episodes;
 use crate::model::FaultClass;
@@ -28,7 +27,7 @@ impl Episodes {
         let lose = |from, to| Action::Lose {
             from,
             to,
-            kind: every_message(Handling::Lose),
+            kind: MessageKind::ANY.handled(Handling::Lose),
             for_ms,
         };
         // A leader that hears nobody is the hardest case, because the others still hear it.

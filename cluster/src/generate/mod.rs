@@ -24,10 +24,9 @@ use afterimage_disk::__private::AgeLimits;
 use afterimage_disk::disk::Profile;
 use afterimage_disk::rng::{Ratio, SimRng};
 use afterimage_history::{Collection, DataModel};
-use afterimage_sim::__private::Plan;
-use afterimage_sim::__private::external::{ExternalSetup, ratio};
-use afterimage_sim::__private::script::{OUTAGE_MS_MAX, Slowdown};
-use afterimage_sim::plan::NodeSetup;
+use afterimage_sim::generate::ratio;
+use afterimage_sim::generate::script::{OUTAGE_MS_MAX, Slowdown};
+use afterimage_sim::plan::{ExternalSetup, NodeSetup, Plan};
 
 use self::episodes::Episodes;
 use self::operations::DAMAGE_EPISODES;

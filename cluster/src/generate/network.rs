@@ -1,9 +1,7 @@
 //! The episodes that cut, delay or reset connections.
 
-use afterimage_sim::__private::external::{Handling, every_message, message_kind};
-use afterimage_sim::__private::script::OUTAGE_MS_MAX;
-use afterimage_sim::__private::{Action, Side, Target};
-use afterimage_sim::plan::Milestone;
+use afterimage_sim::generate::script::OUTAGE_MS_MAX;
+use afterimage_sim::plan::{Action, Handling, MessageKind, Milestone, Side, Target};
 
 use super::episodes::Episodes;
 
@@ -40,7 +38,10 @@ impl Episodes {
             1 => (Side::Nodes(self.some_nodes(1)), None),
             _ => (Side::Nodes(self.some_nodes(u32::MAX)), Some(Side::Leader)),
         };
-        let (kind, for_ms) = (every_message(Handling::Hold), self.spread(200, 8000));
+        let (kind, for_ms) = (
+            MessageKind::ANY.handled(Handling::Hold),
+            self.spread(200, 8000),
+        );
         self.push(Action::Lose {
             from,
             to,
@@ -53,7 +54,7 @@ impl Episodes {
     /// A request that has lost its connection may be repeated, and take effect twice.
     pub(super) fn reset(&mut self) -> u64 {
         for _ in 0..self.rng.between(1, 3) {
-            self.wait_for(Milestone::Receives(message_kind("request")), 1, 1000);
+            self.wait_for(Milestone::Receives(MessageKind::new("request")), 1, 1000);
             self.at_ms += self.rng.below(3);
             let target = if self.one_in(3) {
                 self.target()

@@ -3,10 +3,8 @@
 
 use afterimage_disk::disk::DamageKind;
 use afterimage_host::NodeId;
-use afterimage_sim::__private::external::{Loss, damage_in};
-use afterimage_sim::__private::script::IDS_PER_EPISODE;
-use afterimage_sim::__private::{Action, Target};
-use afterimage_sim::plan::Milestone;
+use afterimage_sim::generate::script::IDS_PER_EPISODE;
+use afterimage_sim::plan::{Action, Loss, Milestone, Target, damage_in};
 
 use super::episodes::{Episode, Episodes};
 use crate::file::ClusterFile;

@@ -1,9 +1,8 @@
 //! The episodes that cut the power.
 
 use afterimage_disk::disk::{CrashPoint, Keep};
-use afterimage_sim::__private::script::sends;
-use afterimage_sim::__private::{Action, Side, Target};
-use afterimage_sim::plan::{CountFrom, Milestone};
+use afterimage_sim::generate::script::sends;
+use afterimage_sim::plan::{Action, CountFrom, Milestone, Side, Target};
 
 use super::episodes::{Episode, Episodes};
 use crate::model::FaultClass;

@@ -1,8 +1,7 @@
 //! The episodes that kill a process, or hold up its threads.
 
-use afterimage_sim::__private::Action;
-use afterimage_sim::__private::script::OUTAGE_MS_MAX;
-use afterimage_sim::plan::Milestone;
+use afterimage_sim::generate::script::OUTAGE_MS_MAX;
+use afterimage_sim::plan::{Action, Milestone};
 
 use super::episodes::Episodes;
 

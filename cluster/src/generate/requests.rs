@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use afterimage_disk::rng::{Ratio, SimRng};
 use afterimage_history::{DataModel, Done};
-use afterimage_sim::__private::Plan;
+use afterimage_sim::plan::Plan;
 use serde_json::{Value, json};
 
 use self::cursors::Cursors;

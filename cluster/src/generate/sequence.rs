@@ -1,8 +1,8 @@
 //! Chooses the episodes of a plan, and puts them in a row.
 
 use afterimage_disk::rng::SimRng;
-use afterimage_sim::__private::Action;
-use afterimage_sim::__private::script::{IDS_PER_EPISODE, OUTAGE_MS_MAX};
+use afterimage_sim::generate::script::{IDS_PER_EPISODE, OUTAGE_MS_MAX};
+use afterimage_sim::plan::Action;
 
 use super::episodes::{Episode, Episodes};
 use crate::model::FaultClass;

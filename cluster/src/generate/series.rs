@@ -6,10 +6,8 @@
 mod elections;
 
 use afterimage_disk::rng::SimRng;
-use afterimage_sim::__private::external::{Handling, every_message, message_kind};
-use afterimage_sim::__private::script::{IDS_PER_EPISODE, OUTAGE_MS_MAX, apart, sends, side_of};
-use afterimage_sim::__private::{Action, Side, Target};
-use afterimage_sim::plan::{MessageKind, Milestone};
+use afterimage_sim::generate::script::{IDS_PER_EPISODE, OUTAGE_MS_MAX, apart, sends, side_of};
+use afterimage_sim::plan::{Action, Handling, MessageKind, Milestone, Side, Target};
 
 use super::episodes::Episodes;
 use crate::model::FaultClass;
@@ -96,15 +94,10 @@ impl Episodes {
 
     /// Held messages arrive as soon as the step ends, whereas TCP repeats lost ones after seconds.
     fn block(&mut self, from: Side, to: Option<Side>) -> u32 {
-        self.block_kind(from, to, every_message)
+        self.block_kind(from, to, MessageKind::ANY)
     }
 
-    fn block_kind(
-        &mut self,
-        from: Side,
-        to: Option<Side>,
-        kind: fn(Handling) -> MessageKind,
-    ) -> u32 {
+    fn block_kind(&mut self, from: Side, to: Option<Side>, kind: MessageKind) -> u32 {
         let handling = if self.may(FaultClass::Delay) {
             Handling::Hold
         } else {
@@ -113,7 +106,7 @@ impl Episodes {
         self.begin(Action::Lose {
             from,
             to,
-            kind: kind(handling),
+            kind: kind.handled(handling),
             for_ms: LASTING_MS,
         })
     }
@@ -156,7 +149,7 @@ impl Episodes {
         let place = (self.rng).below(if after.is_some() { PLACES } else { PLACES / 16 });
         let step = self.begin(Action::Preempt {
             target,
-            after: after.map(message_kind),
+            after: after.map(MessageKind::new),
             place,
             for_ms,
         });

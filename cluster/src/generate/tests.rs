@@ -1,8 +1,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use afterimage_history::{DataModel, Model};
-use afterimage_sim::__private::script::IDS_PER_EPISODE;
-use afterimage_sim::__private::{Action, Step};
+use afterimage_sim::generate::script::IDS_PER_EPISODE;
+use afterimage_sim::plan::{Action, Step};
 
 use super::*;
 use crate::model::GuestRole;

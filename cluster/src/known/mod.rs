@@ -2,7 +2,9 @@
 
 mod signature;
 
-use afterimage_sim::__private::{Outcome, Plan, Refusal, SeedRun};
+use afterimage_sim::execute::SeedRun;
+use afterimage_sim::plan::Plan;
+use afterimage_sim::report::{Refusal, RunReport};
 use afterimage_sim::run::RunOptions;
 use serde::Deserialize;
 
@@ -30,7 +32,7 @@ impl TryFrom<String> for KnownText {
 }
 
 impl KnownText {
-    fn matches(&self, run: &Outcome, finding: &ProgramFinding) -> bool {
+    fn matches(&self, run: &RunReport, finding: &ProgramFinding) -> bool {
         let own = Signature::of_finding(run, finding);
         let message = format!("{}: {}", finding.found.rule, finding.found.detail);
         let is_said = |part: &str| {
@@ -81,7 +83,7 @@ fn rule_on(known: &[KnownText], run: &SeedRun, matched: &mut Vec<String>) -> Rul
     if run.report.rule().is_none() {
         return Ruling::Stands;
     }
-    let mut reduced: Option<Outcome> = None;
+    let mut reduced: Option<RunReport> = None;
     loop {
         let failed = reduced.as_ref().unwrap_or(&run.report);
         let (mut plan, mut unknown) = (failed.resolved.clone(), None);

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use afterimage_disk::__private::safe_line;
-use afterimage_sim::__private::{Outcome, Plan, RuleId};
-use afterimage_sim::verdict::Invariant;
+use afterimage_sim::plan::Plan;
+use afterimage_sim::report::RunReport;
+use afterimage_sim::verdict::{Invariant, RuleId};
 use serde::{Deserialize, Serialize};
 
 use crate::model::{ProgramFinding, ProgramOutcome};
@@ -25,12 +26,12 @@ pub struct Signature {
 
 impl Signature {
     /// `None` if the run has broken no rule.
-    pub fn of(run: &Outcome) -> Option<Self> {
+    pub fn of(run: &RunReport) -> Option<Self> {
         let verdict = run.programs().failures().next()?;
         Some(Signature::of_finding(run, verdict))
     }
 
-    pub(super) fn of_finding(run: &Outcome, finding: &ProgramFinding) -> Self {
+    pub(super) fn of_finding(run: &RunReport, finding: &ProgramFinding) -> Self {
         let (rule, detail) = (finding.found.rule, &without_machines(&finding.found.detail));
         let mut symptom = match rule {
             // Their messages list operations, which differ in each run.

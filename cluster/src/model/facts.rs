@@ -7,8 +7,7 @@ use std::process::ExitStatus;
 use std::sync::LazyLock;
 
 use afterimage_host::NodeId;
-use afterimage_sim::__private::Outcome;
-use afterimage_sim::__private::external::Annex;
+use afterimage_sim::report::{Annex, RunReport};
 
 use super::{GuestRole, NodeFiles, ProgramFinding, ProgramTrace, RunGaps};
 
@@ -91,7 +90,7 @@ pub trait ProgramOutcome {
     fn programs(&self) -> &ProgramFacts;
 }
 
-impl ProgramOutcome for Outcome {
+impl ProgramOutcome for RunReport {
     fn programs(&self) -> &ProgramFacts {
         static NONE: LazyLock<ProgramFacts> = LazyLock::new(ProgramFacts::default);
         let annex = self.annex.as_deref();

@@ -1,6 +1,7 @@
 //! What the checkers have found in one run. An exemption marks a finding, and never drops it.
 
-use afterimage_sim::__private::{Finding, RuleId};
+use afterimage_sim::report::Finding;
+use afterimage_sim::verdict::RuleId;
 
 use super::{GuestRole, Headline};
 

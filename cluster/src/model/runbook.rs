@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use afterimage_host::NodeId;
-use afterimage_sim::__private::external::ActionName;
+use afterimage_sim::plan::ActionName;
 use serde::Deserialize;
 
 /// A *program* is an index into the runbook's commands, which the cluster file has.

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_sim::__private::RuleId;
-use afterimage_sim::verdict::Invariant;
+use afterimage_sim::verdict::{Invariant, RuleId};
 
 use super::Halt;
 

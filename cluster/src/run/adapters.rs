@@ -11,8 +11,8 @@ use std::sync::Arc;
 use afterimage_disk::rng::SimRng;
 use afterimage_history::{DataModel, Done};
 use afterimage_host::NodeId;
-use afterimage_sim::__private::Plan;
-use afterimage_sim::__private::external::StepNote;
+use afterimage_sim::plan::Plan;
+use afterimage_sim::walkthrough::StepNote;
 
 use self::adapter::{Adapter, Purpose};
 pub(super) use self::floods::Flood;

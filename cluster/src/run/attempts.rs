@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use afterimage_disk::disk::Keep;
-use afterimage_sim::__private::external::TraceSink;
-use afterimage_sim::__private::{Outcome, Plan, Refusal, RuleId, Runner};
-use afterimage_sim::run::RunOptions;
-use afterimage_sim::verdict::Verdict;
+use afterimage_sim::execute::Runner;
+use afterimage_sim::plan::Plan;
+use afterimage_sim::report::{Refusal, RunReport};
+use afterimage_sim::run::{RunOptions, TraceSink};
+use afterimage_sim::verdict::{RuleId, Verdict};
 
 use super::Machines;
 use super::driver::ProgramRun;
@@ -26,9 +27,9 @@ impl Machines {
         plan: &Plan,
         options: &RunOptions,
         sink: Option<&TraceSink>,
-    ) -> Outcome {
+    ) -> RunReport {
         if let Some(why) = misfit(&self.file, plan, options) {
-            return Outcome::refused(plan.clone(), Refusal::of_setup(why, Vec::new()));
+            return RunReport::refused(plan.clone(), Refusal::of_setup(why, Vec::new()));
         }
         let ((mut outcome, mut facts), suspect) =
             self.run_once(runner, settings, plan, options, sink);
@@ -57,7 +58,7 @@ impl Machines {
                 self.run_once(runner, &unhalted, &control, &RunOptions::default(), None);
             match calm.refusal {
                 Some(Refusal::Interrupted) => {
-                    return Outcome::refused(plan.clone(), Refusal::Interrupted);
+                    return RunReport::refused(plan.clone(), Refusal::Interrupted);
                 }
                 Some(refusal) if again == Some(suspect) => {
                     outcome.refusal = Some(refusal);
@@ -81,7 +82,7 @@ impl Machines {
         plan: &Plan,
         options: &RunOptions,
         sink: Option<&TraceSink>,
-    ) -> ((Outcome, ProgramFacts), Option<Suspect>) {
+    ) -> ((RunReport, ProgramFacts), Option<Suspect>) {
         let attempt = |setup_event| {
             let mut run = ProgramRun::new(self, runner, settings, plan, options, setup_event);
             run.run(sink);

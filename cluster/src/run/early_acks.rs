@@ -9,7 +9,7 @@ use std::mem;
 
 use afterimage_disk::disk::{OpKind, OpOutcome, OpRecord};
 use afterimage_host::NodeId;
-use afterimage_sim::__private::external::StepNote::{self, Described, Done, Skipped};
+use afterimage_sim::walkthrough::StepNote::{self, Described, Done, Skipped};
 
 use super::guests::Guests;
 use super::surroundings::ProgramWorld;

@@ -6,8 +6,9 @@ use std::mem;
 use std::process::ExitStatus;
 
 use afterimage_disk::disk::OpOutcome;
-use afterimage_sim::__private::{Finding, RuleId};
+use afterimage_sim::report::Finding;
 use afterimage_sim::trace::TraceEvent;
+use afterimage_sim::verdict::RuleId;
 
 use super::findings::with_log;
 use super::guest::{GuestState, RESTART_US};

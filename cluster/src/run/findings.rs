@@ -1,7 +1,8 @@
 //! Keeps the findings that have not ended a run, and knows whether any finding can be trusted.
 
-use afterimage_sim::__private::external::interned;
-use afterimage_sim::__private::{Finding, RuleId};
+use afterimage_sim::plan::interned;
+use afterimage_sim::report::Finding;
+use afterimage_sim::verdict::RuleId;
 
 use super::guests::Guests;
 use super::jobs::RunningJob;

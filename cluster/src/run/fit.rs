@@ -2,8 +2,7 @@
 
 use afterimage_disk::__private::AgeLimits;
 use afterimage_disk::disk::DamageKind;
-use afterimage_sim::__private::external::{Loss, configures_engine, other_setting};
-use afterimage_sim::__private::{Action, Plan};
+use afterimage_sim::plan::{Action, Loss, Plan};
 use afterimage_sim::run::RunOptions;
 
 use crate::file::ClusterFile;
@@ -34,7 +33,7 @@ pub(super) fn misfit(cluster: &ClusterFile, plan: &Plan, options: &RunOptions) -
         Some(format!(
             "the plan needs `cluster nodes={nodes}` for this cluster"
         ))
-    } else if options.mutant.is_some() || configures_engine(plan) {
+    } else if options.mutant.is_some() || plan.configures_engine() {
         Some(
             "seeded bugs and the sections `node` and `limits` have no meaning for programs"
                 .to_owned(),
@@ -61,7 +60,7 @@ pub(super) fn misfit(cluster: &ClusterFile, plan: &Plan, options: &RunOptions) -
     } else {
         let of_adapters = cluster.adapters.as_ref().map(|_| ADAPTER_SETTINGS);
         let known = [SETTINGS, of_adapters.unwrap_or_default()].concat();
-        let setting = other_setting(plan, &known)?;
+        let setting = plan.other_setting(&known)?;
         Some(format!(
             "the plan's `{setting}` has no meaning for programs"
         ))

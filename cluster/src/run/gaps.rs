@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use afterimage_disk::disk::{Kind, SimFs};
-use afterimage_sim::__private::{Action, Plan};
+use afterimage_sim::plan::{Action, Plan};
 
 use super::guest::GuestState;
 use super::guests::Guests;

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 
 use afterimage_disk::rng::hash;
 use afterimage_guest::{ASSERTIONS_PATH, Machine, Program, Setup};
-use afterimage_sim::__private::Plan;
+use afterimage_sim::plan::Plan;
 use afterimage_sim::run::{Detail, RunOptions};
 
 use super::containers::Prepared;

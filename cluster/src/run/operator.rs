@@ -7,10 +7,9 @@ use std::mem;
 use std::sync::Arc;
 
 use afterimage_host::NodeId;
-use afterimage_sim::__private::external::ActionName;
-use afterimage_sim::__private::external::StepNote::{self, Described, Done, Skipped};
-use afterimage_sim::__private::external::world::Duty;
-use afterimage_sim::__private::{Action, Plan, Target};
+use afterimage_sim::execute::world::Duty;
+use afterimage_sim::plan::{Action, ActionName, Plan, Target};
+use afterimage_sim::walkthrough::StepNote::{self, Described, Done, Skipped};
 
 use super::guest::GuestState;
 use super::roster::Roster;

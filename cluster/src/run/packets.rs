@@ -7,7 +7,7 @@ use std::sync::Arc;
 use afterimage_disk::rng::hash;
 use afterimage_guest::{Packet, PacketKind};
 use afterimage_host::NodeId;
-use afterimage_sim::__private::external::world::Link;
+use afterimage_sim::execute::world::Link;
 use afterimage_sim::member::Wire;
 
 use super::adapters::Adapters;

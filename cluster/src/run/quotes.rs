@@ -1,7 +1,7 @@
 //! Decides where the logs begin that a violation or a refusal quotes.
 
 use afterimage_host::NodeId;
-use afterimage_sim::__private::RuleId;
+use afterimage_sim::verdict::RuleId;
 
 use super::guests::Guests;
 use crate::model::{GuestRole, LogFocus, millis};

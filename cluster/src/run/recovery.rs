@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use afterimage_host::NodeId;
-use afterimage_sim::__private::{Action, Plan, Step};
+use afterimage_sim::plan::{Action, Plan, Step};
 
 use super::adapters::{Adapters, LastReads};
 use super::stage::SETTLE_US;

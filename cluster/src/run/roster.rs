@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use afterimage_host::NodeId;
-use afterimage_sim::__private::external::world::Duty;
+use afterimage_sim::execute::world::Duty;
 
 use super::guest::GuestState;
 use super::guests::Guests;

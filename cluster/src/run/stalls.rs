@@ -2,10 +2,8 @@
 
 use afterimage_disk::disk::OpRecord;
 use afterimage_guest::{Event, PacketKind};
-use afterimage_sim::__private::Action;
-use afterimage_sim::__private::external::StepNote::{self, Described, Done, Skipped};
-use afterimage_sim::__private::external::covers_packet;
-use afterimage_sim::plan::MessageKind;
+use afterimage_sim::plan::{Action, MessageKind, Naming};
+use afterimage_sim::walkthrough::StepNote::{self, Described, Done, Skipped};
 
 use super::guest::GuestState;
 use super::guests::Guests;
@@ -26,7 +24,8 @@ pub(super) struct Stall {
 impl Stall {
     /// Whether a preemption waits for the work that a packet of this kind causes.
     pub fn awaits(&self, kind: &str) -> bool {
-        self.after.is_some_and(|after| covers_packet(after, kind))
+        self.after
+            .is_some_and(|after| after.covers(Naming::Packets, kind))
     }
 }
 

@@ -1,7 +1,7 @@
 //! The simulator's world as the programs have it, with their events in its queue.
 
 use afterimage_host::NodeId;
-use afterimage_sim::__private::external::world::{Machine, World};
+use afterimage_sim::execute::world::{Machine, World};
 use afterimage_sim::plan::Net;
 
 use super::driver::ProgramRun;

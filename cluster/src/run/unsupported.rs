@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use afterimage_sim::__private::external::TraceSink;
-use afterimage_sim::__private::{Outcome, Plan, Runner};
-use afterimage_sim::run::RunOptions;
+use afterimage_sim::execute::Runner;
+use afterimage_sim::plan::Plan;
+use afterimage_sim::report::RunReport;
+use afterimage_sim::run::{RunOptions, TraceSink};
 
 use crate::file::ClusterFile;
 use crate::model::{ImageOptions, RunSettings};
@@ -29,7 +30,7 @@ impl Machines {
         _: &Plan,
         _: &RunOptions,
         _: Option<&TraceSink>,
-    ) -> Outcome {
+    ) -> RunReport {
         match self.never {}
     }
 }

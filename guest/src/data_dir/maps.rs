@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use afterimage_disk::__private::{cached_len, pages_of_failed_syncs};
 use afterimage_disk::disk::{OpenFile, SimFs, is_injected};
-use afterimage_disk::fs::FileExt as _;
+use afterimage_disk::fs::{FileExt as _};
 
 use super::{DataDir, PAGE, WatchEnd, changes, real_pages};
 use crate::tracee::Tracee;

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use afterimage_disk::__private::{entries_at, persist_entry, power_cut_with_rows};
 use afterimage_disk::disk::{Entry, Fates, Keep, Kind, OpenFile, Process, Profile, SimFs, Unit};
 use afterimage_disk::fs::{File, FileExt, Fs, SyncMode};
-use afterimage_disk::rng::hash;
+use afterimage_disk::rng::{hash};
 
 use super::tree::{read_entry, read_tree};
 use crate::data_dir::{MappedFile, are_small};

@@ -5,10 +5,8 @@
 //! come before a vote, such as a greeting or a pre-vote.
 
 use afterimage_host::NodeId;
-use afterimage_sim::__private::external::{every_data, message_kind};
-use afterimage_sim::__private::script::{OUTAGE_MS_MAX, sends};
-use afterimage_sim::__private::{Action, Side, Target};
-use afterimage_sim::plan::Milestone;
+use afterimage_sim::generate::script::{OUTAGE_MS_MAX, sends};
+use afterimage_sim::plan::{Action, MessageKind, Milestone, Side, Target};
 
 use super::{LASTING_MS, PATIENCE_MS};
 use crate::generate::episodes::Episodes;
@@ -95,7 +93,7 @@ impl Episodes {
         self.restart_paused(voters, pauses);
         self.at_ms += self.spread(40, 200);
         let between = self.separate(first, second);
-        let late_answer = self.block_kind(side(voters), Some(side(second)), every_data);
+        let late_answer = self.block_kind(side(voters), Some(side(second)), MessageKind::DATA);
         let pauses = self.pause_each(first);
         self.wait_for_node(Target::Node(second[0]), sends("data"), 1, OUTAGE_MS_MAX);
         self.at_ms += self.spread(20, 100);
@@ -171,7 +169,7 @@ impl Episodes {
         }
         for _ in 0..self.rng.between(6, 10) {
             self.send_writes(leader, 1);
-            let arrival = Milestone::Receives(message_kind("request"));
+            let arrival = Milestone::Receives(MessageKind::new("request"));
             self.wait_for_node(Target::Node(leader), arrival, 1, WRITE_MS);
             self.at_ms += 1;
         }
@@ -186,7 +184,7 @@ impl Episodes {
     }
 
     fn wait_for_data(&mut self, node: NodeId, nth: u64) {
-        let arrival = Milestone::Receives(message_kind("data"));
+        let arrival = Milestone::Receives(MessageKind::new("data"));
         self.wait_for_node(Target::Node(node), arrival, nth, PATIENCE_MS);
     }
 

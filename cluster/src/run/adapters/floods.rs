@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use afterimage_sim::__private::external::StepNote;
+use afterimage_sim::walkthrough::StepNote;
 
 #[derive(Clone, Copy)]
 pub(in crate::run) struct Flood {

@@ -1,7 +1,7 @@
 //! Carries out the operator's tasks.
 
 use afterimage_host::NodeId;
-use afterimage_sim::__private::external::world::{self, Duty, Members};
+use afterimage_sim::execute::world::{self, Duty, Members};
 use afterimage_sim::trace::TraceEvent;
 
 use super::ProgramRun;

@@ -5,7 +5,7 @@ use afterimage_disk::__private::{FLUSH_EVERY_US, date_operations, expire_changes
 use afterimage_disk::disk::{Fates, Keep, OpRecord};
 use afterimage_guest::LayerLosses;
 use afterimage_host::NodeId;
-use afterimage_sim::__private::external::world::Members;
+use afterimage_sim::execute::world::Members;
 use afterimage_sim::trace::TraceEvent;
 
 use super::ProgramRun;

@@ -3,9 +3,9 @@
 use afterimage_disk::disk::OpRecord;
 use afterimage_guest::GuestError;
 use afterimage_host::NodeId;
-use afterimage_sim::__private::external::report_progress;
-use afterimage_sim::__private::external::world::Members;
-use afterimage_sim::__private::{Finding, Refusal};
+use afterimage_sim::execute::report_progress;
+use afterimage_sim::execute::world::Members;
+use afterimage_sim::report::{Finding, Refusal};
 use afterimage_sim::trace::TraceEvent;
 
 use super::ProgramRun;

@@ -3,7 +3,7 @@
 use std::process::ExitStatus;
 
 use afterimage_host::NodeId;
-use afterimage_sim::__private::external::world::{self, Members};
+use afterimage_sim::execute::world::{self, Members};
 use afterimage_sim::trace::TraceEvent;
 
 use super::ProgramRun;

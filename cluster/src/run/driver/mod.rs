@@ -21,13 +21,14 @@ use std::sync::Arc;
 use afterimage_disk::__private::FateRow;
 use afterimage_disk::disk::{Fates, Keep};
 use afterimage_host::NodeId;
-use afterimage_sim::__private::external::world::{
+use afterimage_sim::execute::world::{
     self, Duty, Link, Members, SimNet, Stop, Traits, Woken, World,
 };
-use afterimage_sim::__private::external::{Naming, Recorder, StepNote, TraceSink, report_progress};
-use afterimage_sim::__private::{Plan, Runner};
-use afterimage_sim::run::RunOptions;
+use afterimage_sim::execute::{Recorder, Runner, report_progress};
+use afterimage_sim::plan::{Naming, Plan};
+use afterimage_sim::run::{RunOptions, TraceSink};
 use afterimage_sim::trace::TraceEvent;
+use afterimage_sim::walkthrough::StepNote;
 
 use super::Machines;
 use super::adapters::Adapters;

@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use afterimage_guest::{Packet, PacketKind};
 use afterimage_host::NodeId;
-use afterimage_sim::__private::external::covers_packet;
-use afterimage_sim::__private::external::world::{self, Members};
+use afterimage_sim::execute::world::{self, Members};
 use afterimage_sim::member::{Claim, Sent, Wire};
-use afterimage_sim::plan::Milestone;
+use afterimage_sim::plan::{Milestone, Naming};
 use afterimage_sim::trace::TraceEvent;
 use afterimage_sim::walkthrough::About;
 
@@ -78,7 +77,7 @@ impl ProgramRun {
                 });
                 self.world.reach_milestone(
                     Some(from),
-                    |it| matches!(it, Milestone::Sends(it) if covers_packet(it, kind)),
+                    |milestone| matches!(milestone, Milestone::Sends(awaited) if awaited.covers(Naming::Packets, kind)),
                 );
                 if kind.starts_with("reply") {
                     commits::follow_reply(&mut self.world, &self.cluster, from);
@@ -146,7 +145,7 @@ impl ProgramRun {
                 });
                 self.world.reach_milestone(
                     Some(to),
-                    |it| matches!(it, Milestone::Receives(it) if covers_packet(it, kind)),
+                    |milestone| matches!(milestone, Milestone::Receives(awaited) if awaited.covers(Naming::Packets, kind)),
                 );
             }
             _ => {

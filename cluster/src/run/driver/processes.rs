@@ -5,10 +5,10 @@ use std::mem;
 use afterimage_disk::disk::SimFs;
 use afterimage_guest::{Event, GuestError};
 use afterimage_host::NodeId;
-use afterimage_sim::__private::external::StepNote::Described;
-use afterimage_sim::__private::external::world::{self, Members, ProcessState};
+use afterimage_sim::execute::world::{self, Members, ProcessState};
 use afterimage_sim::plan::Milestone;
 use afterimage_sim::trace::{Contents, TraceEvent};
+use afterimage_sim::walkthrough::StepNote::Described;
 
 use super::ProgramRun;
 use crate::run::adapters::Adapters;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_sim::__private::{Outcome, Refusal, RuleId};
-use afterimage_sim::verdict::Verdict;
+use afterimage_sim::report::{Refusal, RunReport};
+use afterimage_sim::verdict::{RuleId, Verdict};
 
 use super::ProgramRun;
 use crate::check::history::check;
@@ -19,7 +19,7 @@ use crate::run::surroundings::hardware;
 const PATH_CHARS_MAX: usize = 200;
 
 impl ProgramRun {
-    pub fn report(mut self, focus: Option<&Focus>) -> (Outcome, ProgramFacts) {
+    pub fn report(mut self, focus: Option<&Focus>) -> (RunReport, ProgramFacts) {
         let cores = write_cores(&self.guests);
         let files = self.stop_guests();
         let gaps = self.final_gaps();

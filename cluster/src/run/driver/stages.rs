@@ -1,7 +1,7 @@
 //! Moves a run through its stages, and watches the service on the way.
 
 use afterimage_host::NodeId;
-use afterimage_sim::__private::external::world::Members;
+use afterimage_sim::execute::world::Members;
 use afterimage_sim::trace::TraceEvent;
 
 use super::ProgramRun;

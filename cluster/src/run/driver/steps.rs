@@ -4,11 +4,10 @@ use std::mem;
 
 use afterimage_disk::disk::{Damage, Fates, OpOutcome, OpRecord};
 use afterimage_host::NodeId;
-use afterimage_sim::__private::Action;
-use afterimage_sim::__private::external::DISK_WIPED;
-use afterimage_sim::__private::external::StepNote::{self, Described, Done, Skipped};
-use afterimage_sim::__private::external::world::{self, Duty, Members, SimEvent};
+use afterimage_sim::execute::world::{self, Duty, Members, SimEvent};
+use afterimage_sim::plan::{Action, DISK_WIPED};
 use afterimage_sim::trace::TraceEvent;
+use afterimage_sim::walkthrough::StepNote::{self, Described, Done, Skipped};
 
 use super::ProgramRun;
 use crate::check::majority::MajorityWrites;
