@@ -6,7 +6,8 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::{fs, io, mem};
 
-use afterimage_recorder::__private::{atomic_offsets, parse_map};
+use afterimage_recorder::source::atomic_offsets;
+use afterimage_syscalls::parse_map;
 
 use crate::tracee::{Stop, Tracee};
 

@@ -16,10 +16,11 @@ use std::os::unix::fs::{FileExt as _, FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::rc::{Rc, Weak};
 
-use afterimage_disk::__private::{cached_len, write_buffered};
-use afterimage_disk::disk::{Kind, OpenFile, Process, SimFs, is_injected};
-use afterimage_disk::fs::{File as _};
-use afterimage_disk::recording::{Rights};
+use afterimage_disk::disk::{
+    Kind, OpenFile, Process, SimFs, cached_len, is_injected, write_buffered,
+};
+use afterimage_disk::fs::File as _;
+use afterimage_disk::recording::Rights;
 use rustix::fs::{SeekFrom, seek};
 use rustix::io::Errno;
 

@@ -4,10 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::path::{Path, PathBuf};
 
-use afterimage_disk::__private::{date_operations};
-use afterimage_disk::disk::{Fates, Profile, SimFs};
-use afterimage_disk::recording::{Frame};
-use afterimage_disk::rng::{SimRng};
+use afterimage_disk::disk::{Fates, Profile, SimFs, date_operations};
+use afterimage_disk::recording::Frame;
+use afterimage_disk::rng::SimRng;
 
 use crate::boot::Boot;
 use crate::call_sites::CallSites;

@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::net::Ipv4Addr;
 
-use afterimage_recorder::__private::{Call};
+use afterimage_syscalls::Call;
 use rustix::io::{Errno, Result};
 
 pub use self::attachments::{Passed, PassedFile};

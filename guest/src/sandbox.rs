@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use afterimage_recorder::__private::{RECORDING, seize};
+use afterimage_recorder::ptrace::{RECORDING, seize};
 use rustix::fs::{Mode, OFlags, ResolveFlags, Stat, openat2};
 use rustix::io::Errno;
 

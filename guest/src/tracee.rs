@@ -4,7 +4,8 @@
 use std::os::fd::OwnedFd;
 use std::{fs, io, mem};
 
-use afterimage_recorder::__private::{Call, Caller, checked};
+use afterimage_syscalls::sys::checked;
+use afterimage_syscalls::{Call, Caller};
 use libc::c_int;
 use procfs_core::process::{Stat, Status};
 use procfs_core::{FromBufRead, FromRead};

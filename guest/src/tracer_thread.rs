@@ -7,7 +7,7 @@ use std::rc::{Rc, Weak};
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::{io, mem, ptr};
 
-use afterimage_recorder::__private::{checked};
+use afterimage_syscalls::sys::checked;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use rustix::thread::{CpuSet, gettid, sched_getaffinity, sched_getcpu, sched_setaffinity};
 

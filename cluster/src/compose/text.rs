@@ -1,6 +1,6 @@
 //! Prints the cluster file, with comments that say what was left out and why a service is no node.
 
-use afterimage_disk::__private::safe_line;
+use afterimage_disk::diagnostic::safe_line;
 
 use super::ComposeOptions;
 use super::services::Table;

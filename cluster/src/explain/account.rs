@@ -1,6 +1,6 @@
 //! Puts the parts of an explanation together.
 
-use afterimage_disk::__private::safe_line;
+use afterimage_disk::diagnostic::safe_line;
 use afterimage_history::Unit;
 use afterimage_sim::explain::failed_event;
 use afterimage_sim::report::RunReport;

@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use afterimage_disk::__private::{SyncTarget, safe_line};
-use afterimage_disk::disk::CrashReport;
+use afterimage_disk::diagnostic::safe_line;
+use afterimage_disk::disk::{CrashReport, SyncTarget};
 use afterimage_disk::explain::user_frame;
 use afterimage_disk::recording::Frame;
 use afterimage_sim::execute::Runner;

@@ -1,7 +1,7 @@
 //! The explanation of a failure of real programs: the faults, and the operations in conflict.
 
-use afterimage_disk::__private::{AgeLimits, Effect, FateRow, safe_line};
-use afterimage_disk::disk::CrashReport;
+use afterimage_disk::diagnostic::safe_line;
+use afterimage_disk::disk::{AgeLimits, CrashReport, Effect, FateRow};
 use afterimage_sim::explain::{Fate, capital, losses, power_cut, step_notes};
 use afterimage_sim::plan::Plan;
 use afterimage_sim::report::Finding;

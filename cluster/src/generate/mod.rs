@@ -20,8 +20,7 @@ mod tests;
 
 use std::sync::Arc;
 
-use afterimage_disk::__private::AgeLimits;
-use afterimage_disk::disk::Profile;
+use afterimage_disk::disk::{AgeLimits, Profile};
 use afterimage_disk::rng::{Ratio, SimRng};
 use afterimage_history::{Collection, DataModel};
 use afterimage_sim::generate::ratio;

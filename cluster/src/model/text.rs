@@ -7,7 +7,7 @@ pub fn millis(time_us: u64) -> String {
 
 /// A program's text as one line of limited length, which can't command a terminal or a CI.
 pub(crate) fn excerpt(text: &str, chars_max: usize) -> String {
-    let safe = afterimage_disk::__private::safe_line;
+    let safe = afterimage_disk::diagnostic::safe_line;
     match text.char_indices().nth(chars_max) {
         Some((end, _)) => safe(&text[..end]) + "...",
         None => safe(text),

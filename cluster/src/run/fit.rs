@@ -1,7 +1,6 @@
 //! Decides which plans and steps have a meaning for the programs of a cluster file.
 
-use afterimage_disk::__private::AgeLimits;
-use afterimage_disk::disk::DamageKind;
+use afterimage_disk::disk::{AgeLimits, DamageKind};
 use afterimage_sim::plan::{Action, Loss, Plan};
 use afterimage_sim::run::RunOptions;
 

@@ -1,8 +1,7 @@
 //! Ends a run of programs that would take too long, or too much memory. Both limits are counts, so
 //! that such a run ends at the same point each time.
 
-use afterimage_disk::__private::{allocated_bytes, unsynced_bytes};
-use afterimage_disk::disk::OpRecord;
+use afterimage_disk::disk::{OpRecord, SimFs};
 use afterimage_disk::numbers::grouped;
 use afterimage_history::LiveHistory;
 
@@ -104,7 +103,7 @@ impl Limits {
         history: &LiveHistory,
     ) -> Result<(), String> {
         self.unchecked_bytes = 0;
-        let sizes = (world.machines.iter()).map(|node| (allocated_bytes(&node.disk), node.id));
+        let sizes = (world.machines.iter()).map(|node| (node.disk.allocated_bytes(), node.id));
         let disk_bytes: u64 = sizes.clone().map(|(bytes, _)| bytes).sum();
         let (largest_bytes, largest) = sizes.max().expect("a cluster has a node");
         let containers = guests.iter().map(|guest| guest.machine.container_disk());
@@ -113,7 +112,7 @@ impl Limits {
             .iter()
             .map(|node| &node.disk)
             .chain(containers);
-        let unsynced: u64 = disks.map(unsynced_bytes).sum();
+        let unsynced: u64 = disks.map(SimFs::unsynced_bytes).sum();
         let operations = history.lines as u64 / 2;
         let bytes = history.text.len() as u64 + COPIES * disk_bytes + UNSYNCED_COPIES * unsynced;
         if (world

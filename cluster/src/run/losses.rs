@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use afterimage_disk::__private::FateRow;
+use afterimage_disk::disk::FateRow;
 use afterimage_host::NodeId;
 
 use super::surroundings::ProgramWorld;

@@ -3,8 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_disk::__private::SyncTarget;
-use afterimage_disk::disk::{OpKind, OpOutcome, OpRecord};
+use afterimage_disk::disk::{OpKind, OpOutcome, OpRecord, SyncTarget};
 use afterimage_host::NodeId;
 
 use super::guest::GuestState;

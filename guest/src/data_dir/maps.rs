@@ -7,9 +7,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::rc::Rc;
 
-use afterimage_disk::__private::{cached_len, pages_of_failed_syncs};
-use afterimage_disk::disk::{OpenFile, SimFs, is_injected};
-use afterimage_disk::fs::{FileExt as _};
+use afterimage_disk::disk::{OpenFile, SimFs, cached_len, is_injected, pages_of_failed_syncs};
+use afterimage_disk::fs::FileExt as _;
 
 use super::{DataDir, PAGE, WatchEnd, changes, real_pages};
 use crate::tracee::Tracee;

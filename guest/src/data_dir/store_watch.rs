@@ -13,7 +13,7 @@ use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 
-use afterimage_recorder::__private::{checked};
+use afterimage_syscalls::sys::checked;
 
 use super::PAGE;
 use crate::tracee::Tracee;

@@ -28,7 +28,8 @@ mod users;
 
 use std::io;
 
-use afterimage_recorder::__private::{Call, Only, filter_except, in_modern_form};
+use afterimage_syscalls::seccomp::{Only, filter_except};
+use afterimage_syscalls::{Call, in_modern_form};
 use libc::*;
 use rustix::io::Errno;
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 
-use afterimage_recorder::__private::{Call};
+use afterimage_syscalls::Call;
 use rustix::io::{Errno, Result};
 
 use super::poll::{milliseconds, signal_mask};

@@ -1,6 +1,6 @@
 //! `poll` and `select`.
 
-use afterimage_recorder::__private::{Call};
+use afterimage_syscalls::Call;
 use rustix::io::{Errno, Result};
 
 use super::{Context, ERR, HUP, IN, MILLISECOND_NS, OUT, Objects, Reply, require, when};

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::mem;
 
-use afterimage_recorder::__private::{Call};
+use afterimage_syscalls::Call;
 use rustix::io::{Errno, Result};
 
 use super::address::{Address, End, UNBOUND};

@@ -10,7 +10,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::UnixStream;
 use std::ptr;
 
-use afterimage_recorder::__private::{checked, install_filter};
+use afterimage_syscalls::seccomp::install_filter;
+use afterimage_syscalls::sys::checked;
 use rustix::fs::{CWD, FileType, Mode, OFlags, XattrFlags};
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, setrlimit};
 

@@ -15,10 +15,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use afterimage_disk::__private::{entries_at, persist_entry, power_cut_with_rows};
-use afterimage_disk::disk::{Entry, Fates, Keep, Kind, OpenFile, Process, Profile, SimFs, Unit};
+use afterimage_disk::disk::{
+    Entry, Fates, Keep, Kind, OpenFile, Process, Profile, SimFs, Unit, entries_at, persist_entry,
+    power_cut_with_rows,
+};
 use afterimage_disk::fs::{File, FileExt, Fs, SyncMode};
-use afterimage_disk::rng::{hash};
+use afterimage_disk::rng::hash;
 
 use super::tree::{read_entry, read_tree};
 use crate::data_dir::{MappedFile, are_small};

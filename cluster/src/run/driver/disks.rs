@@ -1,8 +1,9 @@
 //! Follows the nodes' disks: records their operations, makes unsynced changes durable as they age if the
 //! plan asks for that, and notes what a power cut loses.
 
-use afterimage_disk::__private::{FLUSH_EVERY_US, date_operations, expire_changes};
-use afterimage_disk::disk::{Fates, Keep, OpRecord};
+use afterimage_disk::disk::{
+    FLUSH_EVERY_US, Fates, Keep, OpRecord, date_operations, expire_changes,
+};
 use afterimage_guest::LayerLosses;
 use afterimage_host::NodeId;
 use afterimage_sim::execute::world::Members;

@@ -18,8 +18,7 @@ mod steps;
 
 use std::sync::Arc;
 
-use afterimage_disk::__private::FateRow;
-use afterimage_disk::disk::{Fates, Keep};
+use afterimage_disk::disk::{FateRow, Fates, Keep};
 use afterimage_host::NodeId;
 use afterimage_sim::execute::world::{
     self, Duty, Link, Members, SimNet, Stop, Traits, Woken, World,

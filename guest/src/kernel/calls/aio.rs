@@ -4,8 +4,8 @@ mod requests;
 
 use std::collections::VecDeque;
 
-use afterimage_disk::fs::{SyncMode};
-use afterimage_recorder::__private::{Call};
+use afterimage_disk::fs::SyncMode;
+use afterimage_syscalls::Call;
 use libc::*;
 use rustix::io::Errno;
 

@@ -9,7 +9,7 @@ use std::{io, mem};
 
 use afterimage_disk::disk::{Allocate, OpenFile};
 use afterimage_disk::fs::{File as _, FileExt as _, Fs, SyncMode};
-use afterimage_recorder::__private::{Call};
+use afterimage_syscalls::Call;
 use libc::*;
 
 use super::files::Opened;

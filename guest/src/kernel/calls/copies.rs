@@ -2,8 +2,8 @@
 
 use std::os::unix::fs::MetadataExt;
 
-use afterimage_disk::disk::{OpenFile};
-use afterimage_recorder::__private::{Call};
+use afterimage_disk::disk::OpenFile;
+use afterimage_syscalls::Call;
 use libc::*;
 use rustix::io::Errno;
 

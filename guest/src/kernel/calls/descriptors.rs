@@ -1,6 +1,6 @@
 //! Keeps the tables of descriptors in step with the real kernel, which hands out the numbers.
 
-use afterimage_recorder::__private::{Call};
+use afterimage_syscalls::Call;
 use libc::*;
 use rustix::io::Errno;
 

@@ -4,8 +4,7 @@ use std::io;
 use std::ops::Range;
 use std::path::Path;
 
-use afterimage_disk::__private::{next_number};
-use afterimage_disk::disk::{OpenFile, is_injected};
+use afterimage_disk::disk::{OpenFile, is_injected, next_number};
 use libc::c_long;
 use rustix::io::Errno;
 

@@ -7,8 +7,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::rc::Rc;
 
-use afterimage_disk::disk::{OpenFile};
-use afterimage_recorder::__private::{Call};
+use afterimage_disk::disk::OpenFile;
+use afterimage_syscalls::Call;
 use libc::*;
 use rustix::io::Errno;
 

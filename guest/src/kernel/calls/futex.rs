@@ -1,6 +1,6 @@
 //! Futexes, on which all locks and condition variables wait.
 
-use afterimage_recorder::__private::{Call};
+use afterimage_syscalls::Call;
 use libc::*;
 use rustix::io::Errno;
 use xxhash_rust::xxh3::xxh3_64;

@@ -9,7 +9,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use afterimage_recorder::__private::{Call};
+use afterimage_syscalls::Call;
 use libc::*;
 use rustix::io::Errno;
 use xxhash_rust::xxh3::xxh3_64_with_seed;

@@ -3,9 +3,9 @@
 use std::os::unix::fs::MetadataExt;
 use std::{fs, io, mem};
 
-use afterimage_disk::__private::{pages_of_failed_syncs};
-use afterimage_disk::fs::{SyncMode};
-use afterimage_recorder::__private::{Call, Map};
+use afterimage_disk::disk::pages_of_failed_syncs;
+use afterimage_disk::fs::SyncMode;
+use afterimage_syscalls::{Call, Map};
 use libc::*;
 use rustix::io::Errno;
 

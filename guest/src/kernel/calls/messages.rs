@@ -5,7 +5,7 @@ use std::mem::{self, MaybeUninit, offset_of};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::rc::Rc;
 
-use afterimage_recorder::__private::{Call};
+use afterimage_syscalls::Call;
 use libc::*;
 use rustix::io::Errno;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags};

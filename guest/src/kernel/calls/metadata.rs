@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use afterimage_disk::fs::{Fs};
-use afterimage_recorder::__private::{Call};
+use afterimage_disk::fs::Fs;
+use afterimage_syscalls::Call;
 use libc::*;
 use rustix::fs::Stat;
 use rustix::io::{Errno, retry_on_intr};

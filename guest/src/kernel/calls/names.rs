@@ -5,8 +5,8 @@ use std::io;
 use std::path::Path;
 
 use afterimage_disk::disk::{OpenFile, Process, is_injected};
-use afterimage_disk::fs::{Fs};
-use afterimage_recorder::__private::{Call};
+use afterimage_disk::fs::Fs;
+use afterimage_syscalls::Call;
 use libc::*;
 use rustix::fs::{AtFlags, CWD};
 use rustix::io::Errno;

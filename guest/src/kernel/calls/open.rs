@@ -4,8 +4,8 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use afterimage_disk::disk::{OpenFile};
-use afterimage_recorder::__private::{Call};
+use afterimage_disk::disk::OpenFile;
+use afterimage_syscalls::Call;
 use libc::*;
 use rustix::io::Errno;
 

@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use afterimage_recorder::__private::{Call};
+use afterimage_syscalls::Call;
 use libc::*;
 use rustix::fs::{AtFlags, Stat};
 use rustix::io::{Errno, retry_on_intr};

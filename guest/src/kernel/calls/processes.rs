@@ -1,6 +1,6 @@
 //! The calls that create, change, end and wait for threads and processes.
 
-use afterimage_recorder::__private::{Call};
+use afterimage_syscalls::Call;
 use libc::*;
 use rustix::io::Errno;
 

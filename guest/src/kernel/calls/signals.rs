@@ -3,7 +3,7 @@
 
 use std::io;
 
-use afterimage_recorder::__private::{Call};
+use afterimage_syscalls::Call;
 use libc::*;
 use rustix::io::Errno;
 

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use afterimage_disk::disk::{Allocate, OpenFile};
-use afterimage_disk::fs::{File};
-use afterimage_recorder::__private::{Call};
+use afterimage_disk::fs::File;
+use afterimage_syscalls::Call;
 use libc::*;
 use rustix::io::Errno;
 

@@ -5,9 +5,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::{fs, io};
 
-use afterimage_disk::disk::{OpenFile};
+use afterimage_disk::disk::OpenFile;
 use afterimage_disk::fs::{File, Fs, SyncMode};
-use afterimage_recorder::__private::{Call};
+use afterimage_syscalls::Call;
 use libc::*;
 use rustix::io::Errno;
 

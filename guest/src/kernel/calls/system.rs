@@ -1,6 +1,6 @@
 //! What a program can ask about its machine. No answer depends on the host.
 
-use afterimage_recorder::__private::{Call};
+use afterimage_syscalls::Call;
 use libc::*;
 use rustix::io::Errno;
 

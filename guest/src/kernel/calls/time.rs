@@ -1,6 +1,6 @@
 //! Clocks, sleeps and alarms.
 
-use afterimage_recorder::__private::{Call};
+use afterimage_syscalls::Call;
 use libc::*;
 use rustix::io::Errno;
 

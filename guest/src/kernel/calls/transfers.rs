@@ -3,8 +3,8 @@
 use std::io;
 use std::os::unix::fs::FileExt;
 
-use afterimage_disk::disk::{OpenFile};
-use afterimage_recorder::__private::{Call};
+use afterimage_disk::disk::OpenFile;
+use afterimage_syscalls::Call;
 use libc::*;
 
 use rustix::io::Errno;

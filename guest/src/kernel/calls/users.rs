@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use afterimage_recorder::__private::{Call};
+use afterimage_syscalls::Call;
 use libc::*;
 use rustix::io::Errno;
 
