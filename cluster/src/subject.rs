@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use afterimage_disk::disk::Profile;
-use afterimage_sim::execute::{Budgets, ExternalSubject, Runner, Strategies};
+use afterimage_sim::execute::{Budgets, Runner, Strategies, Subject};
 use afterimage_sim::plan::{ClusterSource, Plan, interned};
 use afterimage_sim::report::RunReport;
 use afterimage_sim::run::{RunOptions, TraceSink};
@@ -108,7 +108,7 @@ impl ProgramRunner for Runner {
             return self;
         };
         let settings = RunSettings::default();
-        self.for_external(Arc::new(Programs { cluster, settings }))
+        self.with_subject(Arc::new(Programs { cluster, settings }))
     }
 
     fn halting(&self, halt: Halt) -> Self {
@@ -135,15 +135,12 @@ impl ProgramRunner for Runner {
 }
 
 fn with_settings(runner: &Runner, change: impl FnOnce(&mut RunSettings)) -> Runner {
-    let subject = runner.external();
-    let Some(programs) =
-        subject.and_then(|subject| (subject as &dyn Any).downcast_ref::<Programs>())
-    else {
+    let Some(programs) = (runner.subject() as &dyn Any).downcast_ref::<Programs>() else {
         return runner.clone();
     };
     let mut changed = programs.clone();
     change(&mut changed.settings);
-    runner.clone().for_external(Arc::new(changed))
+    runner.clone().with_subject(Arc::new(changed))
 }
 
 #[derive(Debug, Clone)]
@@ -152,7 +149,7 @@ struct Programs {
     settings: RunSettings,
 }
 
-impl ExternalSubject for Programs {
+impl Subject for Programs {
     fn run(
         &self,
         runner: &Runner,
@@ -162,6 +159,10 @@ impl ExternalSubject for Programs {
     ) -> RunReport {
         let machines = &self.cluster.machines;
         machines.run(runner, &self.settings, plan, options, sink)
+    }
+
+    fn is_external(&self) -> bool {
+        true
     }
 
     fn budgets(&self) -> &'static Budgets {

@@ -31,6 +31,7 @@ mod replay;
 mod seed;
 mod shrink;
 mod status;
+mod subject;
 mod systems;
 mod tested_build;
 mod trust;
@@ -39,9 +40,9 @@ use std::process::ExitCode;
 
 use afterimage_disk::__private::ThreadRefused;
 use afterimage_recorder::cause as causes;
+use afterimage_sim::execute::protocol::UserProtocol;
 use afterimage_sim::execute::set_program_name;
 use afterimage_sim::member::Member;
-use afterimage_sim::protocol::set_protocol;
 use afterimage_sim::run::RunMemory;
 use cli::Command;
 use error::Error;
@@ -60,7 +61,7 @@ use status::Status;
 /// # }
 /// ```
 pub fn main_of<M: Member>() -> ExitCode {
-    set_protocol::<M>();
+    subject::set(UserProtocol::of::<M>());
     main()
 }
 
@@ -71,6 +72,7 @@ pub fn main_of<M: Member>() -> ExitCode {
 /// on standard error; 3 if nothing was found but too little was proven, for example because no
 /// fault took effect or a run was nondeterministic; 130 after Ctrl-C, and 143 after SIGTERM.
 pub fn main() -> ExitCode {
+    afterimage_sim::run::IS_KNOWN.get_or_init(|| subject::is_known);
     let args: Vec<_> = std::env::args_os().collect();
     let parsed = cli::parse(args.clone());
     earlier_reports::withdraw(&args, &parsed);

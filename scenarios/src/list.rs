@@ -5,9 +5,8 @@ use std::io::Write;
 
 use afterimage_disk::disk::Profile;
 use afterimage_disk::lines::wrapped;
-use afterimage_sim::campaign::scenario::SCENARIOS;
-use afterimage_sim::mutants::catalogue;
-use afterimage_sim::plan::{FAULT_NAMES, NamedPlan};
+use afterimage_engine_sim::named::NamedPlan;
+use afterimage_sim::plan::FAULT_NAMES;
 use afterimage_sim::verdict::{Invariant, RuleId};
 use anstyle::Style;
 use clap::ValueEnum;
@@ -19,6 +18,7 @@ use crate::openraft;
 use crate::out::Out;
 use crate::out::style::styled;
 use crate::status::Status;
+use crate::subject::{SCENARIOS, catalogue};
 
 /// What is wrong when a rule is broken, and the invariants of those rules.
 #[rustfmt::skip] // A table.

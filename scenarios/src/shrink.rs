@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use afterimage_disk::numbers::{plural, seconds};
 use afterimage_sim::execute::Runner;
-use afterimage_sim::mutants;
 use afterimage_sim::plan::seed_file::Expectation;
 use afterimage_sim::plan::{Plan, SeedFile};
 use afterimage_sim::report::RunReport;
@@ -26,7 +25,7 @@ use crate::out::{Out, Sink, note};
 use crate::seed::load::{LoadedPlan, load_plan};
 use crate::seed::smallest::{Goal, Mutant, smallest_with_progress};
 use crate::status::Status;
-use crate::{json, seed};
+use crate::{json, seed, subject};
 
 pub fn command(args: &ShrinkArgs) -> Result<Status, Error> {
     let loaded = load_plan(
@@ -157,7 +156,7 @@ fn choose_goal(loaded: &LoadedPlan, asked: Mutant) -> Result<(Goal, RunReport), 
 
 fn expected_mutant(expectation: &Expectation) -> Result<Mutant, Error> {
     let find = |name: &String| {
-        mutants::find(name).ok_or_else(|| Error::UnknownMutant(name.escape_debug().to_string()))
+        subject::find(name).ok_or_else(|| Error::UnknownMutant(name.escape_debug().to_string()))
     };
     expectation.mutant.as_ref().map(find).transpose()
 }

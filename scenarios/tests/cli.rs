@@ -19,7 +19,7 @@ fn seed_file(shell: &Shell, name: &str, verdict: &str) {
             mutant: None,
             verdict: verdict.parse().expect("a verdict"),
         }],
-        afterimage_sim::generate::plan_of_seed("raft-3", 1, false).expect("a scenario"),
+        afterimage_engine_sim::generate::plan_of_seed("raft-3", 1, false).expect("a scenario"),
     );
     fs::create_dir_all(shell.path("seeds")).expect("a directory");
     shell.put(&format!("seeds/{name}"), &file.to_string());

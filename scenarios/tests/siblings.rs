@@ -197,7 +197,7 @@ fn keep_and_renew_have_json_reports() {
 
 #[test]
 fn mutants_takes_the_options_of_a_campaign() {
-    let bug = afterimage_sim::mutants::find("misses-newer-term").unwrap();
+    let bug = afterimage_engine_sim::mutants::find("misses-newer-term").unwrap();
     assert!(bug.seeds > 1, "the default first seed would catch it too");
     let line = format!("mutants --mutant {} --first-seed {}", bug.name, bug.seeds);
     assert_eq!(Shell::new().json(&line, 0)["mutants"][0]["seeds"], 1);

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use afterimage_sim::execute::Runner;
-use afterimage_sim::generate::plan_of_seed;
-use afterimage_sim::mutants::{self, MutantInfo};
+use afterimage_engine_sim::generate::plan_of_seed;
+use afterimage_engine_sim::mutants;
+use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::{Plan, STORE, SeedFile};
 use afterimage_sim::report::RunReport;
 use afterimage_sim::run::{Detail, RunOptions};
@@ -44,7 +44,10 @@ fn kept_failures() -> Vec<(String, Plan, &'static MutantInfo)> {
 fn planted_failures() -> Vec<(String, Plan, &'static MutantInfo)> {
     let mut all = kept_failures();
     let kept: BTreeSet<&str> = all.iter().map(|(.., mutant)| mutant.name).collect();
-    for bug in mutants::catalogue().filter(|bug| bug.seeds > 0 && !kept.contains(bug.name)) {
+    for bug in mutants::SEEDED_BUGS
+        .iter()
+        .filter(|bug| bug.seeds > 0 && !kept.contains(bug.name))
+    {
         let plan = plan_of_seed(bug.scenario, bug.seeds, false).expect("a known scenario");
         all.push((format!("{} at seed {}", bug.name, bug.seeds), plan, bug));
     }
@@ -432,7 +435,7 @@ fn kept_run(name: &str) -> RunReport {
 }
 
 fn text_of(report: RunReport) -> String {
-    Runner::new(None)
+    afterimage_engine_sim::runner(None)
         .explain_report(report, String::new())
         .text()
         .join("\n")
@@ -449,7 +452,7 @@ fn run_traced(plan: &Plan, bug: &str) -> RunReport {
         trace: Some(Detail::Story),
         ..RunOptions::default()
     };
-    Runner::new(None).run_with(plan, options)
+    afterimage_engine_sim::runner(None).run_with(plan, options)
 }
 
 fn story_in(report: &RunReport) -> Story {

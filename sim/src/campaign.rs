@@ -5,16 +5,19 @@ pub(crate) mod chance;
 mod outcome;
 mod progress;
 mod report_file;
-pub mod scenario;
+
 pub(crate) mod seeds;
 
 use std::ops::ControlFlow;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
 use afterimage_disk::__private::safe_line;
 use xxhash_rust::xxh3::xxh3_64;
+
+use crate::execute::protocol::UserProtocol;
 
 pub use self::chance::{FALSE_ALARM_MAX, ShareLimit};
 pub use self::outcome::{Campaigned, Failure};
@@ -30,7 +33,7 @@ use crate::model::Plan;
 use crate::model::idle_steps::{idle_steps, is_hand_written, require_effects};
 use crate::model::member::{Member, interned};
 use crate::model::plan::NodeSetup;
-use crate::model::protocol::{Protocol, REAL_IO_ALLOWED};
+use crate::model::protocol::Protocol;
 use crate::model::report::Refusal;
 use crate::model::verdict::Verdict;
 use crate::search::Search;
@@ -216,12 +219,13 @@ impl Campaign {
     /// corpus can't be read or written, or the machine refuses a thread.
     #[track_caller]
     pub fn run<M: Member>(&self) -> Campaigned {
-        self.run_protocol(Protocol::of::<M>())
+        self.run_protocol(UserProtocol::of::<M>())
     }
 
     #[track_caller]
-    fn run_protocol(&self, protocol: &'static Protocol) -> Campaigned {
-        let runner = self.runner(protocol);
+    fn run_protocol(&self, subject: UserProtocol) -> Campaigned {
+        let protocol = subject.protocol;
+        let runner = self.runner(subject);
         let search = self.searches.then(|| self.new_search(protocol));
         let default = if self.searches {
             SEEDS_OF_A_SEARCH
@@ -281,8 +285,8 @@ impl Campaign {
             campaigned.failure = untestable;
             return campaigned;
         }
-        if protocol.allows_real_io {
-            println!("not tested: {REAL_IO_ALLOWED}");
+        if let Some(what) = runner.subject().untested() {
+            println!("not tested: {what}");
         }
         if let (Some(search), None) = (&search, &failed) {
             end_search(search);
@@ -344,11 +348,11 @@ impl Campaign {
     /// If `plan` can't be parsed, or the protocol does not have the chosen mutant.
     #[track_caller]
     pub fn replay<M: Member>(&self, plan: &str) -> Campaigned {
-        self.replay_protocol(Protocol::of::<M>(), plan)
+        self.replay_protocol(UserProtocol::of::<M>(), plan)
     }
 
     #[track_caller]
-    fn replay_protocol(&self, protocol: &'static Protocol, plan: &str) -> Campaigned {
+    fn replay_protocol(&self, subject: UserProtocol, plan: &str) -> Campaigned {
         let parsed = match plan.trim().parse::<Plan>() {
             Ok(parsed) if !parsed.configures_engine() => Plan {
                 node: NodeSetup::default(),
@@ -357,7 +361,7 @@ impl Campaign {
             Ok(_) => panic!("invalid plan: the section `node` is only for the engine"),
             Err(error) => panic!("invalid plan: {error}"),
         };
-        let mut explained = self.runner(protocol).explain(&parsed, replay_command(None));
+        let mut explained = self.runner(subject).explain(&parsed, replay_command(None));
         if is_hand_written(plan) {
             require_effects(&mut explained.report);
         }
@@ -365,12 +369,14 @@ impl Campaign {
     }
 
     #[track_caller]
-    fn runner(&self, protocol: &'static Protocol) -> Runner {
+    fn runner(&self, mut subject: UserProtocol) -> Runner {
+        let protocol = subject.protocol;
         let mutant = self.mutant.as_ref().map(|name| {
             let known = protocol.mutants.iter().find(|mutant| mutant.name == name);
             known.unwrap_or_else(|| panic!("{} has no mutant {name}", protocol.name))
         });
-        Runner::of(protocol, mutant, self.deadline_us).jobs(self.jobs)
+        subject.deadline_us = self.deadline_us;
+        Runner::new(Arc::new(subject), mutant).jobs(self.jobs)
     }
 
     fn new_search(&self, protocol: &'static Protocol) -> Search {
@@ -539,8 +545,13 @@ mod tests {
 
     #[test]
     fn the_default_faults_are_those_that_a_lease_needs_too() {
-        let plans = (1..=SEEDS_DEFAULT)
-            .map(|seed| Campaign::new().plan(&crate::execute::engine::ENGINE, seed));
+        let protocol = &const {
+            Protocol {
+                has_leader: true,
+                ..*Protocol::of::<crate::model::member::tests::Idle>()
+            }
+        };
+        let plans = (1..=SEEDS_DEFAULT).map(|seed| Campaign::new().plan(protocol, seed));
         let steps = Vec::from_iter(plans.flat_map(|plan| plan.steps));
         for name in ["pause", "jump"] {
             assert!(

@@ -1,5 +1,9 @@
 #![doc = include_str!("../README.md")]
 
+// `check/testing.rs` names this crate as the tests of another crate do, which include that file too.
+#[cfg(test)]
+extern crate self as afterimage_sim;
+
 // The stages of a run. Each imports only those above it: see `tests/structure.rs`.
 mod model;
 
@@ -27,14 +31,22 @@ pub mod runner {
 #[cfg(unix)]
 pub use afterimage_disk::std_fs;
 pub use afterimage_disk::{disk, fs, rng};
-use afterimage_disk::{numbers, panics, recording};
+use afterimage_disk::{numbers, panics};
 pub use afterimage_history as linear;
 
 pub use self::campaign::{Campaign, Campaigned, Failure};
 pub use self::generate::Fault;
 pub use self::model::member::{Input, Member, Out, Start};
 pub mod run {
-    pub use crate::campaign::scenario::is_known;
+    /// Set by the command line, which knows its scenarios.
+    #[doc(hidden)]
+    pub static IS_KNOWN: std::sync::OnceLock<fn(&str) -> bool> = std::sync::OnceLock::new();
+
+    #[doc(hidden)]
+    pub fn is_known(scenario: &str) -> bool {
+        IS_KNOWN.get().is_none_or(|is_known| is_known(scenario))
+    }
+
     pub use crate::model::run::*;
 }
 pub use self::model::{

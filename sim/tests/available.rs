@@ -1,7 +1,6 @@
 //! Whole runs of written plans: the rules of the checker against those of the engine.
 
-use afterimage_sim::execute::Runner;
-use afterimage_sim::mutants;
+use afterimage_engine_sim::mutants;
 use afterimage_sim::report::RunReport;
 use afterimage_sim::run::{Detail, RunOptions};
 use afterimage_sim::verdict::Verdict;
@@ -9,7 +8,8 @@ use afterimage_sim::verdict::Verdict;
 fn run(steps: &str, bug: Option<&str>) -> RunReport {
     let plan = format!("plan 1\nscenario raft-3\n{steps}").parse().unwrap();
     let mutant = bug.map(|name| mutants::find(name).unwrap());
-    Runner::new(None).run_with(&plan, RunOptions::with_mutant(mutant).traced(Detail::Story))
+    afterimage_engine_sim::runner(None)
+        .run_with(&plan, RunOptions::with_mutant(mutant).traced(Detail::Story))
 }
 
 fn passes(steps: &str) -> RunReport {
@@ -24,7 +24,6 @@ fn passes(steps: &str) -> RunReport {
 }
 
 /// The plan passes, and fails with the bug. Returns the explanation.
-#[cfg(feature = "mutants")]
 fn fails_only_with(bug: &str, steps: &str) -> String {
     passes(steps);
     let report = run(steps, Some(bug));
@@ -37,7 +36,6 @@ fn fails_only_with(bug: &str, steps: &str) -> String {
     format!("{} {}", story.finding, story.reason)
 }
 
-#[cfg(feature = "mutants")]
 #[test]
 fn a_leader_with_a_bad_disk_is_named() {
     for (fault, sickness) in [
@@ -58,7 +56,6 @@ fn a_leader_with_a_bad_disk_is_named() {
 }
 
 /// The follower is busy all the time, with snapshots that it never gets to the end of.
-#[cfg(feature = "mutants")]
 #[test]
 fn a_snapshot_that_each_leader_begins_again_is_no_progress() {
     let steps = "cluster nodes=5 election_ticks=10 duration_ms=22000 snapshot_every=8 \
@@ -71,7 +68,6 @@ fn a_snapshot_that_each_leader_begins_again_is_no_progress() {
     assert!(text.contains("has had no answer"), "{text}");
 }
 
-#[cfg(feature = "mutants")]
 #[test]
 fn a_leader_that_only_the_stalled_hear_gives_way() {
     // n1 leads with n2, whose disk hangs, and n3. n3, n4 and n5 could serve.
@@ -140,7 +136,6 @@ fn a_hung_disk_works_again_when_its_fault_ends() {
     );
 }
 
-#[cfg(feature = "mutants")]
 #[test]
 fn the_removal_of_a_live_voter_beside_a_dead_one_is_refused() {
     let steps = "cluster duration_ms=6000\ns1 @500 transfer n1\ns2 @1000 kill n2 down=9000\n\
@@ -154,7 +149,6 @@ fn the_removal_of_a_live_voter_beside_a_dead_one_is_refused() {
     assert_eq!(right.faults["member-remove"], 1);
 }
 
-#[cfg(feature = "mutants")]
 #[test]
 fn a_removed_member_is_told_even_if_it_was_away() {
     for away in ["", "\ns3 @900 kill n3 down=2000"] {
@@ -169,7 +163,6 @@ fn a_removed_member_is_told_even_if_it_was_away() {
 }
 
 /// The checker does not see this waste, because it ends within an election timeout.
-#[cfg(feature = "mutants")]
 #[test]
 fn a_probe_that_waits_for_a_sync_is_not_sent_again() {
     use afterimage_engine::rule::Rule;
@@ -181,7 +174,10 @@ fn a_probe_that_waits_for_a_sync_is_not_sent_again() {
                     s3 @2055 slow n3 factor=200 for=2000";
         let options = RunOptions::default().traced(Detail::Story);
         let plan = plan.parse().unwrap();
-        let trace = Runner::new(None).run_here(&plan, &options).trace.unwrap();
+        let trace = afterimage_engine_sim::runner(None)
+            .run_here(&plan, &options)
+            .trace
+            .unwrap();
         let mut sends = std::collections::BTreeMap::new();
         let (_, while_slow) = trace.split_once("s3 n3: disk").expect("the step");
         for line in while_slow
@@ -200,7 +196,6 @@ fn a_probe_that_waits_for_a_sync_is_not_sent_again() {
 
 /// The elections that fail for lack of its vote keep postponing that of a member that could win. Few
 /// seeds get as far as that.
-#[cfg(feature = "mutants")]
 #[test]
 fn a_member_that_can_store_no_vote_promises_none() {
     use afterimage_engine::rule::Rule;
@@ -209,7 +204,7 @@ fn a_member_that_can_store_no_vote_promises_none() {
         let plan = "plan 1\nscenario raft-3\ncluster duration_ms=4000\ns1 @500 transfer n1\n\
                     s2 @1000 slow n3 factor=1000000 for=3000\ns3 @2000 kill n1 down=2000";
         let options = RunOptions::default().traced(Detail::Story);
-        let trace = Runner::new(None)
+        let trace = afterimage_engine_sim::runner(None)
             .run_here(&plan.parse().unwrap(), &options)
             .trace
             .unwrap();
@@ -228,7 +223,6 @@ fn a_member_that_can_store_no_vote_promises_none() {
 }
 
 /// Too few seeds get there for the catalogue of seeded bugs.
-#[cfg(feature = "mutants")]
 #[test]
 fn no_leader_is_elected_unless_the_learner_with_the_newest_log_stands_in() {
     use afterimage_engine::rule::Rule;
@@ -236,7 +230,7 @@ fn no_leader_is_elected_unless_the_learner_with_the_newest_log_stands_in() {
 
     let file = include_str!("../../seeds/learner-has-the-newest-log.toml");
     let plan = file.parse::<SeedFile>().unwrap().plan;
-    let run = || Runner::new(None).run_here(&plan, &RunOptions::default());
+    let run = || afterimage_engine_sim::runner(None).run_here(&plan, &RunOptions::default());
     assert_eq!(run().verdict, Verdict::Pass);
     let _bug = Rule::LearnersStandIn.broken();
     assert_eq!(run().verdict.to_string(), "fail(converges)");
@@ -282,7 +276,7 @@ fn a_member_whose_disk_hangs_lets_nobody_begin_an_election() {
 /// These disks are too small for the checker to demand anything.
 fn saves_on_a_full_disk(plan: &str) -> bool {
     let options = RunOptions::default().traced(Detail::Story);
-    let report = Runner::new(None).run_with(&plan.parse().unwrap(), options);
+    let report = afterimage_engine_sim::runner(None).run_with(&plan.parse().unwrap(), options);
     assert_eq!(report.verdict, Verdict::Pass);
     let trace = report.trace.unwrap();
     let (_, after_kill) = trace.split_once("killed").unwrap();
@@ -349,7 +343,7 @@ fn a_deposed_leader_writes_no_entry_until_it_hears_a_peer() {
         s3 @20 partition any for=1500
         s4 @1500 mend 3";
     let options = RunOptions::default().traced(Detail::Story);
-    let report = Runner::new(None).run_with(&plan.parse().unwrap(), options);
+    let report = afterimage_engine_sim::runner(None).run_with(&plan.parse().unwrap(), options);
     assert_eq!(report.verdict, Verdict::Pass);
     let trace = report.trace.unwrap();
     let (while_full, _) = trace.split_once("healed").unwrap();

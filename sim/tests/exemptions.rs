@@ -1,13 +1,14 @@
 //! Tests the rows of "Where a check stands down" in `docs/internals/fault-model.md` that need a whole world.
 
-use afterimage_sim::execute::Runner;
-use afterimage_sim::mutants::find;
+use afterimage_engine_sim::mutants::find;
 use afterimage_sim::plan::{Plan, SeedFile};
 use afterimage_sim::run::{Detail, RunOptions};
 
 fn verdict(plan: &Plan, bug: Option<&str>) -> String {
     let options = RunOptions::with_mutant(bug.map(|name| find(name).unwrap()));
-    Runner::new(None).run_with(plan, options).headline()
+    afterimage_engine_sim::runner(None)
+        .run_with(plan, options)
+        .headline()
 }
 
 #[test]
@@ -45,7 +46,7 @@ fn the_log_waits_for_a_stalled_install_only_if_that_has_borrowed_the_reserve() {
             s4 space\ns5 append 1/2:8"
         );
         let options = RunOptions::default().traced(Detail::Story);
-        let outcome = Runner::new(None).run_with(&text.parse().unwrap(), options);
+        let outcome = afterimage_engine_sim::runner(None).run_with(&text.parse().unwrap(), options);
         assert_eq!(outcome.headline(), "pass");
         let trace = outcome.trace.unwrap();
         assert_eq!(trace.contains("stalled"), must_wait, "{trace}");
@@ -67,7 +68,7 @@ fn an_empty_member_may_refuse_the_second_leader_of_a_term() {
 fn faults_without(seed_file: &str, steps: &[u32]) -> Vec<&'static str> {
     let mut plan = seed_file.parse::<SeedFile>().unwrap().plan;
     plan.steps.retain(|step| !steps.contains(&step.id));
-    let run = Runner::new(None).run_with(&plan, RunOptions::default());
+    let run = afterimage_engine_sim::runner(None).run_with(&plan, RunOptions::default());
     assert_eq!(run.headline(), "pass", "without {steps:?}");
     run.faults.into_keys().collect()
 }
@@ -99,7 +100,8 @@ fn a_joiner_that_lacks_a_lost_entry_takes_part_in_the_accepted_loss() {
         s3 @1300 await n4 until=receives:append nth=6\n\
         s4 @1300 lose n1,n2,n3 to=n4 kind=append for=5000\n\
         s5 @1400 wipe n1 down=100\ns6 @1400 wipe n2 down=100\ns7 @1400 rot_entries n3 mask=1024 down=100";
-    let run = Runner::new(None).run_with(&text.parse().unwrap(), RunOptions::default());
+    let run =
+        afterimage_engine_sim::runner(None).run_with(&text.parse().unwrap(), RunOptions::default());
     assert_eq!(run.headline(), "pass");
     assert!(run.faults.contains_key("loss-accepted"));
 }
@@ -157,7 +159,10 @@ fn a_doubt_that_was_never_saved_is_counted_and_its_witnesses_repeat_it() {
 
     let plan = file.parse::<SeedFile>().unwrap().plan;
     let options = RunOptions::default().traced(Detail::Story);
-    let trace = Runner::new(None).run_with(&plan, options).trace.unwrap();
+    let trace = afterimage_engine_sim::runner(None)
+        .run_with(&plan, options)
+        .trace
+        .unwrap();
     let of_n2 = trace.lines().filter(|line| line.contains(" n2 "));
     let notices = of_n2.filter(|line| line.contains("remembers more"));
     assert_eq!(notices.count(), 2, "{trace}");

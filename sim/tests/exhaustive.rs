@@ -1,7 +1,8 @@
 //! Cuts the power twice in a row at every file operation of every workload, with torn writes: over
 //! a million states. `explore.rs` has the same with one crash. Run `cargo test --test exhaustive`.
-use afterimage_sim::execute::explore::{Bounds, Level, explore};
-use afterimage_sim::plan::{NamedPlan, Plan, WORKLOADS};
+use afterimage_engine_sim::explore::{Bounds, Level, explore};
+use afterimage_engine_sim::named::{NamedPlan, WORKLOADS};
+use afterimage_sim::plan::Plan;
 
 #[test]
 fn the_engine_survives_every_crash_of_a_members_store() {

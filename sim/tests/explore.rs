@@ -1,12 +1,12 @@
 //! Cuts the power at every file operation of the workloads in `WORKLOADS`, also with torn writes.
 //! The engine must break no invariant, and planted bugs (mutants) must be found.
 
-use afterimage_sim::execute::explore::{Bounds, Explored, Level, explore};
-use afterimage_sim::execute::single;
-use afterimage_sim::generate::plan_of_seed;
-use afterimage_sim::mutants;
+use afterimage_engine_sim::explore::{Bounds, Explored, Level, explore};
+use afterimage_engine_sim::generate::plan_of_seed;
+use afterimage_engine_sim::named::{NamedPlan, WORKLOADS};
+use afterimage_engine_sim::{mutants, single};
 use afterimage_sim::plan::seed_file::Expectation;
-use afterimage_sim::plan::{MEMBER_STORE, NamedPlan, Plan, SeedFile, WORKLOADS};
+use afterimage_sim::plan::{MEMBER_STORE, Plan, SeedFile};
 use afterimage_sim::run::{Detail, RunOptions};
 use afterimage_sim::verdict::Verdict;
 
@@ -100,7 +100,6 @@ fn a_directory_that_is_not_synced_loses_a_segment() {
     finds("roll", "segment-name-not-synced", 1, "acked-durable");
 }
 
-#[cfg(feature = "mutants")]
 #[test]
 fn a_commit_hint_ahead_of_what_is_durable_is_found() {
     finds("commit-hint", "hint-ahead", 1, "recovery-available");
@@ -121,26 +120,22 @@ fn an_append_without_a_sync_is_found() {
     finds("append", "ack-before-sync", 1, "acked-durable");
 }
 
-#[cfg(feature = "mutants")]
 #[test]
 fn a_failed_sync_that_is_believed_is_found() {
     finds("failed-sync", "believe-second-sync", 1, "acked-durable");
 }
 
-#[cfg(feature = "mutants")]
 #[test]
 fn a_torn_record_that_is_accepted_is_found() {
     finds("append", "accept-torn-record", 1, "no-resurrection");
 }
 
-#[cfg(feature = "mutants")]
 #[test]
 fn an_old_log_that_outlives_an_install_is_found() {
     finds("install-gap", "install-keeps-old-log", 1, "no-resurrection");
 }
 
 /// Needs depth 2: a kill, and then a power cut.
-#[cfg(feature = "mutants")]
 #[test]
 fn a_recovery_that_trusts_the_cache_is_found() {
     finds("append", "recover-without-copy", 2, "acked-durable");
@@ -193,7 +188,6 @@ fn the_workloads_with_damage_lose_what_they_say() {
     }
 }
 
-#[cfg(feature = "mutants")]
 #[test]
 fn a_salvage_that_forgets_or_destroys_is_found() {
     for (name, mutant) in [

@@ -1,13 +1,12 @@
 //! Whole runs of written plans whose disks are full when the faults end.
 
-use afterimage_sim::execute::Runner;
 use afterimage_sim::fault_model::WaitCause;
 use afterimage_sim::report::RunReport;
 use afterimage_sim::run::RunOptions;
 use afterimage_sim::verdict::Verdict;
 
 fn run(plan: &str) -> RunReport {
-    Runner::new(None).run_with(&plan.parse().unwrap(), RunOptions::default())
+    afterimage_engine_sim::runner(None).run_with(&plan.parse().unwrap(), RunOptions::default())
 }
 
 /// The leader gets far ahead of its followers, and then all restart on full disks.

@@ -3,6 +3,7 @@
 
 mod available;
 
+mod drawn_plans;
 mod exemptions;
 mod explore;
 mod full_disks;
@@ -14,6 +15,7 @@ mod readers;
 mod repair;
 mod resolved;
 mod seeded_bugs;
+mod shrink;
 mod simulated_interface;
 mod steps;
 mod store_faults;

@@ -2,8 +2,8 @@
 //! nothing. For a bug that leaves out a sync, it names the file or directory of that sync.
 
 use afterimage_disk::explain::Report;
-use afterimage_sim::execute::explore::{Level, explain_workload};
-use afterimage_sim::plan::WORKLOADS;
+use afterimage_engine_sim::explore::{Level, explain_workload};
+use afterimage_engine_sim::named::WORKLOADS;
 
 #[test]
 fn nothing_is_missing_in_the_engine() {
@@ -24,14 +24,13 @@ fn nothing_is_missing_in_the_engine() {
     }
 }
 
-#[cfg(feature = "mutants")]
 #[test]
 fn a_planted_bug_that_leaves_out_a_sync_is_explained_with_that_sync() {
     use afterimage_disk::explain::Kind;
     use afterimage_disk::recording::role;
-    use afterimage_sim::execute::explore::{Bounds, explore};
-    use afterimage_sim::mutants;
-    use afterimage_sim::plan::NamedPlan;
+    use afterimage_engine_sim::explore::{Bounds, explore};
+    use afterimage_engine_sim::mutants;
+    use afterimage_engine_sim::named::NamedPlan;
 
     /// With the bug `mutant` planted, the report must ask for a sync of the path `missing`, in
     /// which `*` replaces numbers. `raft` is the store's directory.

@@ -4,8 +4,8 @@
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Batch, LogReader, Options, SnapshotReader, Store};
 use afterimage_engine::{Entry, EntryId, Error, Index, Step, Term};
+use afterimage_engine_sim::driver::{Driver, Task};
 use afterimage_sim::disk::{Fates, SimFs};
-use afterimage_sim::execute::driver::{Driver, Task};
 use afterimage_sim::rng::SimRng;
 use afterimage_testing::{StoreExt, batch, entry, finish, meta, open_seeded};
 

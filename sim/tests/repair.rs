@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use afterimage_sim::execute::Runner;
+use afterimage_engine_sim::mutants;
 use afterimage_sim::fault_model::{UnnoticedLoss, WaitCause};
-use afterimage_sim::mutants;
 use afterimage_sim::plan::Plan;
 use afterimage_sim::report::RunReport;
 use afterimage_sim::run::{Detail, RunOptions};
@@ -16,7 +15,7 @@ fn try_run(text: &str, is_traced: bool) -> RunReport {
         trace: is_traced.then_some(Detail::Story),
         ..RunOptions::default()
     };
-    Runner::new(None).run_with(&plan, options)
+    afterimage_engine_sim::runner(None).run_with(&plan, options)
 }
 
 fn run(text: &str, is_traced: bool) -> RunReport {
@@ -33,7 +32,7 @@ fn run(text: &str, is_traced: bool) -> RunReport {
 fn run_with_bug(text: &str, bug: &str) -> RunReport {
     let (plan, bug): (Plan, _) = (text.parse().unwrap(), mutants::find(bug).unwrap());
     let options = RunOptions::with_mutant(Some(bug));
-    Runner::new(None).run_with(&plan, options)
+    afterimage_engine_sim::runner(None).run_with(&plan, options)
 }
 
 fn waits(report: &RunReport) -> bool {

@@ -1,8 +1,7 @@
 //! A run writes its random choices back into its plan. This *resolved* plan must replay the same
 //! run.
 
-use afterimage_sim::execute::Runner;
-use afterimage_sim::generate::plan_of_seed;
+use afterimage_engine_sim::generate::plan_of_seed;
 use afterimage_sim::plan::{Action, Plan};
 use afterimage_sim::run::RunOptions;
 
@@ -20,7 +19,7 @@ fn a_resolved_plan_has_the_fates_of_every_power_cut_and_replays_alike() {
     let mut crashes = 0;
     for seed in 0..12 {
         let plan = plan_of_seed("raft-3", seed, false).unwrap();
-        let first = Runner::new(None).run_with(&plan, RunOptions::default());
+        let first = afterimage_engine_sim::runner(None).run_with(&plan, RunOptions::default());
         crashes += first.activity.crashes;
         assert_eq!(
             resolved_cuts(&first.resolved) as u64,
@@ -28,7 +27,8 @@ fn a_resolved_plan_has_the_fates_of_every_power_cut_and_replays_alike() {
             "seed {seed}: a power cut without a step, or a step whose fates are unknown"
         );
         let text = first.resolved.to_string();
-        let again = Runner::new(None).run_with(&text.parse().unwrap(), RunOptions::default());
+        let again = afterimage_engine_sim::runner(None)
+            .run_with(&text.parse().unwrap(), RunOptions::default());
         assert_eq!(again.digest, first.digest, "seed {seed} drifts");
         assert_eq!(again.resolved.to_string(), text, "seed {seed}");
     }

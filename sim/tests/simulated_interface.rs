@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 
 use afterimage_engine::__private::Knob;
-use afterimage_sim::generate::plan_of_seed;
+use afterimage_engine_sim::generate::plan_of_seed;
 use afterimage_sim::plan::Plan;
 
 /// The code in this directory of the repository, without tests.
@@ -61,13 +61,13 @@ fn each_public_call_of_a_store_and_a_node_is_made() {
     let methods =
         blocks(&engine, "impl Store {") + &blocks(&engine, "impl<S: StateMachine> Node<S> {");
     let hosts = [
-        "execute/single",
-        "execute/engine",
-        "execute/driver.rs",
-        "model/contents.rs",
+        "single",
+        "node",
+        "driver.rs",
+        "contents.rs",
         "check/one_store",
     ]
-    .map(|it| source(&format!("sim/src/{it}")))
+    .map(|it| source(&format!("engine/sim/src/{it}")))
     .concat();
     let mut unused = names(&methods, "pub fn ");
     unused.retain(|name| !hosts.contains(&format!(".{name}(")));

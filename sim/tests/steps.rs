@@ -1,6 +1,5 @@
 //! The step `hold`, the target `any` and threads that lag, as a trace shows them.
 
-use afterimage_sim::execute::Runner;
 use afterimage_sim::plan::Plan;
 use afterimage_sim::report::RunReport;
 use afterimage_sim::run::{Detail, RunOptions};
@@ -11,7 +10,7 @@ fn run(steps: &str) -> RunReport {
         format!("plan 3\nscenario dense\ncluster duration_ms=1500\nworkload clients=0\n{steps}");
     let plan: Plan = text.parse().unwrap();
     assert_eq!(plan.to_string().parse().as_ref(), Ok(&plan));
-    let (runner, options) = (Runner::new(None), RunOptions::default());
+    let (runner, options) = (afterimage_engine_sim::runner(None), RunOptions::default());
     let report = runner.run_with(&plan, options.traced(Detail::Story));
     assert_eq!(report.verdict, Verdict::Pass, "{}", report.detail());
     assert_eq!(

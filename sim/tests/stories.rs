@@ -4,9 +4,9 @@
 //! (`n1` is a node, `s5` a step of the plan). It must also fail with the planted bug (*mutant*) that
 //! it was written for. A shortened trace of seed 1 is an insta snapshot.
 
-use afterimage_sim::execute::Runner;
-use afterimage_sim::mutants;
-use afterimage_sim::plan::{NamedPlan, Plan};
+use afterimage_engine_sim::mutants;
+use afterimage_engine_sim::named::NamedPlan;
+use afterimage_sim::plan::Plan;
 use afterimage_sim::report::RunReport;
 use afterimage_sim::run::{Detail, RunOptions};
 use afterimage_sim::verdict::Verdict;
@@ -46,7 +46,7 @@ fn run(plan: &Plan, seed: u64) -> RunReport {
 fn run_with(plan: &Plan, seed: u64, options: RunOptions) -> RunReport {
     let mut plan = plan.clone();
     plan.seed = seed;
-    Runner::new(None).run_with(&plan, options)
+    afterimage_engine_sim::runner(None).run_with(&plan, options)
 }
 
 #[track_caller]
@@ -68,7 +68,8 @@ fn check(name: &str, expected: &[Expected], members: &[&str], files: Option<&str
     let plan = story(name);
     check_course(&plan, expected);
     let report = run(&plan, 1);
-    let again = Runner::new(None).run_with(&report.resolved, RunOptions::default());
+    let again =
+        afterimage_engine_sim::runner(None).run_with(&report.resolved, RunOptions::default());
     assert_eq!(again.digest, report.digest, "{name} replays differently");
     let trace = shorten(&report.trace.expect("asked for"), members, files);
     let mut settings = insta::Settings::clone_current();
@@ -451,7 +452,6 @@ fn a_held_read_returns_when_its_step_is_mended() {
     check_course(&story("late-read"), &expected);
 }
 
-#[cfg(feature = "mutants")]
 #[test]
 fn each_kills_its_mutant() {
     use afterimage_sim::verdict::Invariant::{self, *};
@@ -497,7 +497,7 @@ fn each_kills_its_mutant() {
         ("late-read", "late-read-sent", &[StateMachineSafety]),
     ];
     let names: Vec<&str> = written_for.iter().map(|(story, ..)| *story).collect();
-    for story in afterimage_sim::plan::STORIES {
+    for story in afterimage_engine_sim::named::STORIES {
         assert!(names.contains(&story.name), "{} has no mutant", story.name);
     }
     for (name, mutant, invariants) in written_for {

@@ -9,15 +9,7 @@ const STAGES: [&str; 8] = [
     "model", "generate", "check", "execute", "explain", "shrink", "search", "campaign",
 ];
 /// What the root of the crate takes from other crates.
-const OF_OTHER_CRATES: [&str; 7] = [
-    "linear",
-    "disk",
-    "fs",
-    "rng",
-    "numbers",
-    "panics",
-    "recording",
-];
+const OF_OTHER_CRATES: [&str; 6] = ["linear", "disk", "fs", "rng", "numbers", "panics"];
 
 fn files(path: &Path) -> Vec<PathBuf> {
     let name = path.file_stem().unwrap().to_str().unwrap();
@@ -33,7 +25,11 @@ fn files(path: &Path) -> Vec<PathBuf> {
 
 /// The path below `src` and the statements of each file, without tests and comments.
 fn sources() -> Vec<(PathBuf, Vec<String>)> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../src");
+    sources_in("../src")
+}
+
+fn sources_in(dir: &str) -> Vec<(PathBuf, Vec<String>)> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(dir);
     let read = |path: PathBuf| {
         let text = fs::read_to_string(&path).unwrap();
         let lines = text.split("mod tests {").next().unwrap().lines();
@@ -42,7 +38,7 @@ fn sources() -> Vec<(PathBuf, Vec<String>)> {
         (path.strip_prefix(&root).unwrap().to_owned(), statements)
     };
     let sources = Vec::from_iter(files(&root).into_iter().map(read));
-    assert!(sources.len() > 200);
+    assert!(sources.len() > 50);
     sources
 }
 
@@ -91,7 +87,9 @@ fn only_the_checkers_raise_a_rule() {
             .any(|it| statement.contains(it))
             && !exceptions.iter().any(|it| statement.contains(it))
     };
-    let sources = sources().into_iter();
+    let sources = sources()
+        .into_iter()
+        .chain(sources_in("../../engine/sim/src"));
     let raising = sources.filter(|(_, statements)| statements.iter().any(|it| raises(&it)));
     let (checkers, others): (Vec<_>, Vec<_>) =
         (raising.map(|(path, _)| path)).partition(|path| stage_of(path) == "check");
@@ -130,4 +128,21 @@ fn the_simulator_names_nothing_of_real_programs() {
         let names = names_of_real_programs(&code);
         assert!(names.is_empty(), "{}: {names:?}", path.display());
     }
+}
+
+#[test]
+fn the_simulator_depends_on_no_engine() {
+    let lock = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../Cargo.lock");
+    let lock: toml::Table = fs::read_to_string(lock).unwrap().parse().unwrap();
+    let packages = lock["package"].as_array().unwrap();
+    let simulator = packages
+        .iter()
+        .find(|package| package["name"].as_str() == Some("afterimage-sim"));
+    let dependencies = simulator.unwrap()["dependencies"].as_array().unwrap();
+    let names = dependencies.iter().filter_map(toml::Value::as_str);
+    let ours = Vec::from_iter(names.filter(|name| name.starts_with("afterimage")));
+    assert_eq!(
+        ours,
+        ["afterimage-disk", "afterimage-history", "afterimage-host"]
+    );
 }

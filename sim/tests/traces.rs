@@ -5,8 +5,7 @@
 //! a `lost` line, and turns FAIL into PASS. The trace with a planted bug shows why a rule is
 //! needed.
 
-use afterimage_sim::execute::{Runner, single};
-use afterimage_sim::mutants;
+use afterimage_engine_sim::{mutants, single};
 use afterimage_sim::plan::{Action, Plan, SeedFile, Step, StoreOp};
 use afterimage_sim::run::{Detail, RunOptions};
 use afterimage_sim::verdict::{Invariant, Verdict};
@@ -98,7 +97,6 @@ traces! {
 }
 
 /// These bugs are planted in the engine's own code, which needs the feature `mutants`.
-#[cfg(feature = "mutants")]
 mod planted {
     use super::*;
 
@@ -117,7 +115,8 @@ mod planted {
 fn a_short_direct_write_is_completed_to_its_sector_before_the_rest() {
     let plan = include_str!("../../seeds/torn-after-a-short-direct-write.toml");
     let plan = plan.parse::<SeedFile>().unwrap().plan;
-    let report = Runner::new(None).run_with(&plan, RunOptions::default().traced(Detail::Story));
+    let report = afterimage_engine_sim::runner(None)
+        .run_with(&plan, RunOptions::default().traced(Detail::Story));
     assert_eq!(report.verdict, Verdict::Pass);
     let trace = report.trace.unwrap();
     let (_, rest) = trace.split_once("@624+103  short\n").expect(&trace);

@@ -12,10 +12,10 @@ use std::time::Duration;
 use afterimage_engine::raft::{Change, LogView, NotLeader, Refused};
 use afterimage_engine::rule::Rule;
 use afterimage_engine::store::Options;
+use afterimage_engine_sim::contents;
 use afterimage_openraft::{LogStore, SnapshotStore, StateMachine, Stepper, position, safe};
 use afterimage_sim::member::*;
 use afterimage_sim::mutants::{FsBug, Plant};
-use openraft::async_runtime::WatchReceiver;
 use openraft::{
     BasicNode, ChangeMembers, Config, ReadPolicy, ServerState, Snapshot, SnapshotPolicy,
 };
@@ -79,7 +79,7 @@ impl Member for OpenRaft {
             )
         },
         MutantInfo {
-            plant: Plant::Rule(Rule::DamagedTailsAreNotTorn),
+            plant: Plant::Switch(|| Box::new(Rule::DamagedTailsAreNotTorn.broken())),
             ..MutantInfo::of_member(
                 "damaged-tail-cut",
                 "an open discards a damaged last record, as `Store::open` does; needs a `rot` step",
@@ -133,7 +133,7 @@ impl Member for OpenRaft {
     }
 
     fn contents(&self) -> Result<Option<Contents>, Error> {
-        let contents = Contents::read(self.stepper.store())?;
+        let contents = contents::read(self.stepper.store())?;
         self.observer.note_entries(&contents.entries);
         Ok(Some(Contents {
             // The vote as it was cast. OpenRaft may have saved the election's winner over it.

@@ -1,8 +1,8 @@
 //! `afterimage run` and `afterimage cluster`, which turn their arguments into a campaign.
 
 use afterimage_disk::shard::Shard;
-use afterimage_sim::campaign::scenario::{SCENARIOS, SHARES};
-use afterimage_sim::search::SEARCH;
+use afterimage_engine_sim::scenario::SHARES;
+use afterimage_sim::generate::SEARCH;
 
 use super::Campaign;
 use super::run::{self, Handling};
@@ -12,6 +12,7 @@ use crate::cluster::{self, DEFAULT_PROFILE};
 use crate::destinations;
 use crate::error::Error;
 use crate::status::Status;
+use crate::subject::SCENARIOS;
 
 /// Seeds of each scenario that is named, and the rounds of the default campaign.
 const SEEDS_DEFAULT: u64 = 300;

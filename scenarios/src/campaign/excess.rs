@@ -4,7 +4,7 @@
 //! the seed's remainder. So only a whole campaign is held to the limits, by `run` or by `merge`.
 
 use afterimage_sim::campaign::ShareLimit;
-use afterimage_sim::search::SEARCH;
+use afterimage_sim::generate::SEARCH;
 
 use super::report::CampaignReport;
 

@@ -6,11 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use afterimage_disk::shard::Shard;
-use afterimage_sim::campaign::scenario::{ENOUGH_SEEDS, SCENARIOS};
-use afterimage_sim::search::SEARCH;
+use afterimage_engine_sim::scenario::ENOUGH_SEEDS;
+use afterimage_sim::generate::SEARCH;
 use serde::{Deserialize, Serialize};
 
 use super::Campaign;
+use crate::subject::SCENARIOS;
 
 /// The required labels that fewer than one seed in ten reaches, in some scenario.
 const RARE: [&str; 6] = [

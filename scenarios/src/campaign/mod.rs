@@ -30,18 +30,19 @@ use afterimage_cluster::__private::{Cluster, KnownText, ProgramRunner, Triage, t
 use afterimage_disk::disk::Profile;
 use afterimage_disk::rng::hash;
 use afterimage_disk::shard::Shard;
+use afterimage_engine_sim::named::NamedPlan;
 use afterimage_sim::campaign::Source;
-use afterimage_sim::execute::{Runner, SeedRun};
+use afterimage_sim::execute::SeedRun;
 use afterimage_sim::mutants::MutantInfo;
-use afterimage_sim::plan::{NamedPlan, Plan};
+use afterimage_sim::plan::Plan;
 use afterimage_sim::report::Refusal;
 use afterimage_sim::search::Search;
 use afterimage_sim::verdict::Verdict;
 
 use self::turns::Shares;
 use crate::error::Error;
-use crate::interrupt;
 use crate::seed::load::draw;
+use crate::{interrupt, subject};
 
 /// By the names of their scenarios.
 pub type Searches = BTreeMap<&'static str, Search>;
@@ -90,7 +91,7 @@ impl Campaign {
     pub fn searches(&self) -> Searches {
         let seed = hash(&[self.first_seed, self.shard.number]);
         let search = |name| {
-            let search = Search::named(name, seed, self.profile, self.unbounded)?;
+            let search = Search::named(subject::get(), name, seed, self.profile, self.unbounded)?;
             search.start_from(regressions::plans());
             Some((name, search))
         };
@@ -109,7 +110,7 @@ impl Campaign {
         searches: &Searches,
         mut take: impl FnMut(SeedRun, Triage) -> Result<ControlFlow<()>, Error>,
     ) -> Result<(), Error> {
-        let runner = Runner::new(self.mutant).for_programs(self.cluster.as_ref());
+        let runner = subject::runner(self.mutant).for_programs(self.cluster.as_ref());
         let runner = runner.jobs(self.jobs).until(interrupt::must_stop);
         if let Some(time) = self.time.filter(|_| self.cluster.is_some()) {
             interrupt::limit_time(time)?;

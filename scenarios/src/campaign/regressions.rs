@@ -1,6 +1,8 @@
 //! The plans of the project's regression tests, as they were when the program was built.
 
-use afterimage_sim::plan::{Plan, SeedFile};
+use afterimage_sim::plan::Plan;
+
+use crate::subject;
 
 const SEED_FILES: &[&str] = include!(concat!(env!("OUT_DIR"), "/regressions.rs"));
 
@@ -8,7 +10,7 @@ const SEED_FILES: &[&str] = include!(concat!(env!("OUT_DIR"), "/regressions.rs")
 pub fn plans() -> impl Iterator<Item = Plan> {
     let files = SEED_FILES
         .iter()
-        .filter_map(|text| text.parse::<SeedFile>().ok());
+        .filter_map(|text| subject::read_seed_file(text).ok());
     files
         .filter(|file| file.cluster.is_none())
         .map(|file| file.plan)

@@ -105,7 +105,7 @@ pub fn print(
     for (name, text) in report.rows_of_programs() {
         row(name, &safe_line(&text))?;
     }
-    if let Some(what) = afterimage_sim::protocol::exemption_of_protocol() {
+    if let Some(what) = crate::subject::untested() {
         row("untested", what)?;
     }
     if stats {

@@ -7,19 +7,19 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use afterimage_cluster::__private::ProgramRunner;
-use afterimage_sim::execute::{Difference, Runner, SeedRun, fingerprint};
+use afterimage_sim::execute::{Difference, SeedRun, fingerprint};
 use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::{Heal, Plan};
 use afterimage_sim::run::{Detail, RunOptions};
 use afterimage_sim::verdict::Verdict;
 
 use crate::cli::{AgainArgs, Consent};
-use crate::cluster;
 use crate::error::Error;
 use crate::out::Out;
 use crate::seed::file;
 use crate::seed::load::{draw, load_plan};
 use crate::status::Status;
+use crate::{cluster, subject};
 
 /// The running executable. Its usual path is not used, because a rebuild may have replaced it.
 const CURRENT_EXE: &str = "/proc/self/exe";
@@ -110,7 +110,7 @@ pub fn again(args: &AgainArgs) -> Result<Status, Error> {
     };
     let mut options = RunOptions::with_mutant(args.mutant);
     options.trace = args.trace.then_some(Detail::Everything);
-    let runner = Runner::new(args.mutant).for_programs(cluster.as_ref());
+    let runner = subject::runner(args.mutant).for_programs(cluster.as_ref());
     let report = runner.run_with(&plan, options);
     let mut out = Out::stdout();
     writeln!(out, "{}", fingerprint(&report))?;

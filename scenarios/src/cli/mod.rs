@@ -19,12 +19,12 @@ use std::ffi::OsString;
 use std::num::NonZeroUsize;
 use std::process::ExitCode;
 
-use afterimage_sim::campaign::scenario::SCENARIOS;
 use clap::error::ErrorKind;
 use clap::{FromArgMatches, Parser, Subcommand};
 
 use crate::out;
 use crate::status::Status;
+use crate::subject::SCENARIOS;
 pub use cluster::{CatalogueArgs, ClusterArgs, ClusterOption, ComposeArgs, Consent, TrustOption};
 pub use compare::{AckArgs, CompareArgs, CopyArgs, HomeArgs, OldOrNewArgs};
 pub use faults::FaultArgs;

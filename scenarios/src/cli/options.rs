@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use afterimage_disk::disk::Profile;
-use afterimage_sim::campaign::scenario::{SCENARIOS, is_known};
-use afterimage_sim::mutants::{self, MutantInfo};
-use afterimage_sim::plan::WORKLOADS;
+use afterimage_engine_sim::named::WORKLOADS;
+use afterimage_sim::mutants::MutantInfo;
 use clap::builder::{PossibleValue, PossibleValuesParser, RangedU64ValueParser, TypedValueParser};
 use clap::{Arg, Args, Command};
 
 use crate::error::Error;
 use crate::out::{Out, Sink, sinks};
+use crate::subject::{self, SCENARIOS, is_known};
 
 #[derive(Debug, Args)]
 pub struct JsonOption {
@@ -128,14 +128,14 @@ pub fn profile_names() -> impl TypedValueParser<Value = Profile> {
 }
 
 pub fn mutant_names() -> impl TypedValueParser<Value = &'static MutantInfo> {
-    let names = Names::new(mutants::catalogue().map(|mutant| mutant.name));
-    names.map(|name| mutants::find(&name).expect("it is in the catalogue"))
+    let names = Names::new(subject::catalogue().map(|mutant| mutant.name));
+    names.map(|name| subject::find(&name).expect("it is in the catalogue"))
 }
 
 /// The names of the mutants (bugs that can be planted), and of the known bugs that cannot be.
 pub fn known_bugs() -> Names {
-    let planted = mutants::catalogue().map(|mutant| mutant.name);
-    Names::new(planted.chain(mutants::impossible().iter().map(|bug| bug.name)))
+    let planted = subject::catalogue().map(|mutant| mutant.name);
+    Names::new(planted.chain(subject::impossible().iter().map(|bug| bug.name)))
 }
 
 pub fn duration(text: &str) -> Result<Duration, String> {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use afterimage_disk::disk::Profile;
 use afterimage_disk::shard::Shard;
-use afterimage_sim::execute::explore::Level;
+use afterimage_engine_sim::explore::Level;
 use clap::Args;
 
 use super::options::{

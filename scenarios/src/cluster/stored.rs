@@ -12,7 +12,7 @@ use afterimage_sim::user_files::atomic::parent_of;
 use crate::cli::Consent;
 use crate::error::Error;
 use crate::files::resolved;
-use crate::out;
+use crate::{out, subject};
 
 /// The directory from which a seed file names that of its programs. A pipe has the working directory.
 fn base_of(seed_file: &Path) -> PathBuf {
@@ -49,7 +49,7 @@ pub fn placed(mut file: SeedFile, path: &Path) -> SeedFile {
 
 /// The text and the directory of the cluster file in the seed file at `path`.
 pub(super) fn description(text: &str, path: &Path) -> Option<(String, PathBuf)> {
-    let stored = text.parse::<SeedFile>().ok()?.cluster?;
+    let stored = subject::read_seed_file(text).ok()?.cluster?;
     Some((stored.file, base_of(path).join(stored.dir)))
 }
 

@@ -1,7 +1,7 @@
 //! `afterimage explore`: cuts the power at every crash point of a workload, and checks every state
 //! that this may leave on the disk. A workload (`scenario` in arguments and reports) is a short
 //! built-in plan for the engine's store. A crash point is a place between or within its file
-//! operations. The search itself is in `afterimage_sim::execute::explore`; this module runs it and reports.
+//! operations. The search itself is in `afterimage_engine_sim::explore`; this module runs it and reports.
 
 pub mod report;
 
@@ -11,9 +11,10 @@ use std::path::Path;
 use afterimage_disk::__private::{Fixes, render_all};
 use afterimage_disk::numbers::grouped;
 use afterimage_disk::shard::Shard;
-use afterimage_sim::execute::explore::{self, Bounds, Counterexample, Level};
+use afterimage_engine_sim::explore::{self, Bounds, Counterexample, Level};
+use afterimage_engine_sim::named::{NamedPlan, WORKLOADS};
 use afterimage_sim::plan::seed_file::Expectation;
-use afterimage_sim::plan::{NamedPlan, Plan, SeedFile, WORKLOADS};
+use afterimage_sim::plan::{Plan, SeedFile};
 use afterimage_sim::verdict::Verdict;
 
 use self::report::{Violation, WorkloadReport, print_total, status};

@@ -4,11 +4,10 @@
 use std::ops::ControlFlow;
 
 use afterimage_disk::shard::Shard;
-use afterimage_sim::campaign::scenario::SCENARIOS;
-use afterimage_sim::execute::explore::{Bounds, Counterexample, Level, explain_workload, explore};
-use afterimage_sim::execute::{Runner, is_caught};
+use afterimage_engine_sim::explore::{Bounds, Counterexample, Level, explain_workload, explore};
+use afterimage_engine_sim::named::{NamedPlan, WORKLOADS};
 use afterimage_sim::mutants::MutantInfo;
-use afterimage_sim::plan::{NamedPlan, STORE, WORKLOADS};
+use afterimage_sim::plan::STORE;
 use afterimage_sim::verdict::{Invariant, RuleId, Verdict};
 
 use crate::campaign::Campaign;
@@ -17,6 +16,7 @@ use crate::causes::Cause;
 use crate::cli::{self, MutantsArgs};
 use crate::error::Error;
 use crate::interrupt;
+use crate::subject::{self, SCENARIOS};
 
 /// By default, a bug has survived if at least this many seeds did not catch it.
 const SEEDS: u64 = 2000;
@@ -63,9 +63,9 @@ pub fn by_exploring(
             plan.disk.profile = args.profile.unwrap_or_default();
             let explored = explore(&plan, Some(mutant), bounds, keep_going);
             hunt.tried += explored.counts.states;
-            let replay = |found: &Counterexample| Runner::new(Some(mutant)).run(&found.plan);
+            let replay = |found: &Counterexample| subject::runner(Some(mutant)).run(&found.plan);
             if let Some(found) = explored.violations.first()
-                && is_caught(mutant, &replay(found))
+                && subject::runner(None).is_caught(mutant, &replay(found))
             {
                 hunt.invariant = Some(found.violation.rule.invariant());
                 hunt.rule = Some(found.violation.rule);
@@ -117,7 +117,7 @@ pub fn by_running(args: &MutantsArgs, mutant: &'static MutantInfo) -> Result<Hun
     campaign.run(&campaign.searches(), |run, _| {
         hunt.tried += 1;
         if let Verdict::Fail(invariant) = run.verdict()
-            && is_caught(mutant, &run.report)
+            && subject::runner(None).is_caught(mutant, &run.report)
         {
             hunt.invariant = Some(invariant);
             hunt.rule = run.report.rule();

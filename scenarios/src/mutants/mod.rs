@@ -7,7 +7,8 @@ use std::io::Write;
 use std::time::Duration;
 
 use afterimage_disk::numbers::{grouped, plural, seconds};
-use afterimage_sim::mutants::{MutantInfo, catalogue, impossible, why_masked};
+use afterimage_engine_sim::mutants::why_masked;
+use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::verdict::{Invariant, RuleId};
 use serde::Serialize;
 
@@ -23,6 +24,7 @@ use crate::out::progress::Progress;
 use crate::out::style::{GREEN, RED, styled};
 use crate::out::{Out, sinks};
 use crate::status::Status;
+use crate::subject::{catalogue, impossible};
 
 pub fn mutants(args: &MutantsArgs) -> Result<Status, Error> {
     let ([json, junit], mut out) = sinks([&args.json.path, &args.junit.path])?;

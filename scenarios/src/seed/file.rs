@@ -8,7 +8,6 @@ use std::sync::Arc;
 use afterimage_cluster::__private::Cluster;
 use afterimage_disk::__private::safe_line;
 use afterimage_disk::disk::Profile;
-use afterimage_sim::campaign::scenario::is_known;
 use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::seed_file::Expectation;
 use afterimage_sim::plan::{Plan, SeedFile};
@@ -23,6 +22,7 @@ use crate::cluster::stored::Images;
 use crate::error::{Error, one_line};
 use crate::out::style::{YELLOW, styled};
 use crate::out::{Out, packed};
+use crate::subject::{self, is_known};
 
 /// A seed file or a bare plan, as read from a file.
 pub struct PlanFile {
@@ -45,9 +45,7 @@ pub fn read(
 
 /// For a comparison only: the plan lacks its programs.
 pub fn peek(path: &Path) -> Result<SeedFile, Error> {
-    text_of(path)?
-        .parse()
-        .map_err(|error| Error::in_file(path, error))
+    subject::read_seed_file(&text_of(path)?).map_err(|error| Error::in_file(path, error))
 }
 
 /// The scenario of a seed file, even one that this program lacks. `None` if it cannot be read;
@@ -59,7 +57,7 @@ pub fn scenario_of(source: &SeedOrFile) -> Option<String> {
         SeedOrFile::Packed(word) => packed::unpack(word).ok()?,
         _ => return None,
     };
-    Some(text.parse::<SeedFile>().ok()?.plan.scenario)
+    Some(subject::read_seed_file(&text).ok()?.plan.scenario)
 }
 
 /// Refuses a directory without any plan.
@@ -112,9 +110,7 @@ fn parse(
     images: Images,
 ) -> Result<PlanFile, Error> {
     let bad = |what: String| Error::in_file(path, what);
-    let mut file = text
-        .parse::<SeedFile>()
-        .map_err(|error| bad(error.to_string()))?;
+    let mut file = subject::read_seed_file(text).map_err(|error| bad(error.to_string()))?;
     let cluster = cluster::stored::attach(&mut file, path, named, consent, images)?;
     let scenario = &file.plan.scenario;
     if is_known(scenario) || cluster.is_some() {

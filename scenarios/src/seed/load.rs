@@ -6,9 +6,7 @@ use std::sync::Arc;
 
 use afterimage_cluster::__private::{Cluster, ProgramRunner};
 use afterimage_disk::disk::Profile;
-use afterimage_sim::campaign::scenario::SCENARIOS;
 use afterimage_sim::execute::Runner;
-use afterimage_sim::generate::plan_of_seed;
 use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::Plan;
 use afterimage_sim::plan::seed_file::Expectation;
@@ -19,6 +17,7 @@ use crate::cli::{ClusterOption, Consent, Seed, SeedOrFile};
 use crate::cluster;
 use crate::cluster::stored::Images;
 use crate::error::Error;
+use crate::subject::{self, SCENARIOS, plan_of_seed};
 
 /// A plan to run, and where it came from.
 pub struct LoadedPlan {
@@ -38,7 +37,7 @@ pub struct LoadedPlan {
 impl LoadedPlan {
     /// The runner with the plan's members.
     pub fn runner(&self, mutant: Option<&'static MutantInfo>) -> Runner {
-        let runner = Runner::new(mutant).for_programs(self.cluster.as_ref());
+        let runner = subject::runner(mutant).for_programs(self.cluster.as_ref());
         let runner = runner.until(crate::interrupt::requested);
         match self.expect.first() {
             Some(expected) => runner.expecting(expected.verdict),
@@ -126,7 +125,7 @@ pub fn load_plan(
 
 /// Generates the plan of a seed. `unbounded` lets any number of disks go bad.
 pub fn draw(scenario: &str, seed: u64, profile: Profile, unbounded: bool) -> Result<Plan, Error> {
-    if Search::named(scenario, seed, profile, unbounded).is_some() {
+    if Search::named(subject::get(), scenario, seed, profile, unbounded).is_some() {
         let what =
             "a plan of a search depends on the runs before it; give its file instead of a seed";
         return Err(Error::Generate(what.to_owned()));

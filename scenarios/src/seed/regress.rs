@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use afterimage_cluster::__private::ProgramRunner;
 use afterimage_disk::numbers::plural;
-use afterimage_sim::execute::{Runner, note_failure, pool};
-use afterimage_sim::mutants::{self, MutantInfo};
+use afterimage_sim::execute::{note_failure, pool};
+use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::{Plan, SeedFile};
 use afterimage_sim::report::{IdleStep, RunReport, idle_steps, require_effects};
 use afterimage_sim::run::{Detail, RunOptions};
@@ -22,12 +22,12 @@ use crate::cluster::stored::Images;
 use crate::error::Error;
 use crate::gaps::Gaps;
 use crate::interrupt::{self, Interruption};
-use crate::json;
 use crate::junit::{self, Junit};
 use crate::out::progress::Progress;
 use crate::out::sinks;
 use crate::out::style::{GREEN, RED, styled};
 use crate::status::Status;
+use crate::{json, subject};
 
 const SUITE: &str = "regress";
 
@@ -193,7 +193,7 @@ pub(super) fn verdict_of(
         if !matches!(expected, Verdict::Fail(_)) {
             options = options.traced(Detail::Story);
         }
-        let runner = Runner::new(mutant).for_programs(file.cluster.as_ref());
+        let runner = subject::runner(mutant).for_programs(file.cluster.as_ref());
         let mut report = runner
             .expecting(expected)
             .run_bounded(plan, options, |_| {});
@@ -318,7 +318,7 @@ fn cases(files: &[(PathBuf, PlanFile)]) -> Result<Vec<Case<'_>>, Error> {
     for (path, file) in files {
         let find_mutant = |name: &str| {
             let unknown = format!("unknown mutant `{name}`; see `list mutants`");
-            mutants::find(name).ok_or_else(|| Error::in_file(path, unknown))
+            subject::find(name).ok_or_else(|| Error::in_file(path, unknown))
         };
         let expect = &file.file.expect;
         assert!(!expect.is_empty(), "a seed file expects something");

@@ -7,8 +7,8 @@ use std::path::Path;
 
 use afterimage_cluster::__private::ProgramRunner;
 use afterimage_disk::numbers::plural;
-use afterimage_sim::execute::{Runner, pool};
-use afterimage_sim::mutants::{self, MutantInfo};
+use afterimage_sim::execute::pool;
+use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::Plan;
 use afterimage_sim::report::RunReport;
 use afterimage_sim::run::RunOptions;
@@ -28,6 +28,7 @@ use crate::interrupt::{self, Interruption};
 use crate::out::progress::Progress;
 use crate::seed::smallest::{Goal, smallest_with_progress};
 use crate::status::Status;
+use crate::subject;
 
 /// One plan in this many is a new one of the file's scenario, for a bug that has moved far away.
 const NEW_EVERY: u64 = 8;
@@ -104,7 +105,7 @@ fn renew_file(
     let mut misses_points = false;
     for expected in &file.file.expect {
         let find =
-            |name: &str| mutants::find(name).ok_or_else(|| Error::UnknownMutant(name.to_owned()));
+            |name: &str| subject::find(name).ok_or_else(|| Error::UnknownMutant(name.to_owned()));
         let mutant = expected.mutant.as_deref().map(find).transpose()?;
         let Replayed {
             got,
@@ -140,7 +141,7 @@ fn renew_file(
         }
     }
     let reaches = &file.file.reaches;
-    let budgets = Runner::new(None)
+    let budgets = subject::runner(None)
         .for_programs(file.cluster.as_ref())
         .budgets();
     let budget = args.budget.unwrap_or(budgets.renew);
@@ -171,7 +172,7 @@ fn renew_file(
     let Some((tried, failed)) = find(file, &all, budget, jobs) else {
         return Ok(Err(not_found(&format!("fails with {invariant}"), budget)));
     };
-    let runner = Runner::new(mutant).for_programs(file.cluster.as_ref());
+    let runner = subject::runner(mutant).for_programs(file.cluster.as_ref());
     let runner = runner.expecting(Verdict::Fail(invariant));
     let shrunk = smallest_with_progress(runner, &goal, failed, jobs, budgets.shrink_renewed);
     let plan = shrunk.report.resolved.clone();
@@ -206,7 +207,7 @@ fn find(
             .flatten();
         let plan = plan.unwrap_or_else(|| near(old, seed));
         let run = |plan: &Plan, &(mutant, verdict): &(_, Verdict)| {
-            let runner = Runner::new(mutant).for_programs(file.cluster.as_ref());
+            let runner = subject::runner(mutant).for_programs(file.cluster.as_ref());
             let report = runner
                 .expecting(verdict)
                 .run_with(plan, RunOptions::with_mutant(mutant));

@@ -40,10 +40,9 @@ pub fn smallest_with_progress(
 
 #[cfg(test)]
 mod tests {
-    use afterimage_sim::mutants;
     use afterimage_sim::run::RunOptions;
 
-    use super::*;
+    use crate::subject;
 
     #[test]
     fn a_panic_does_not_replace_a_broken_expectation() {
@@ -55,11 +54,11 @@ mod tests {
         let plan = plan.parse().expect("a plan");
         // No mutant causes both kinds of failure. So the first one breaks an expectation, and the
         // candidates run with a second one, which can make them panic.
-        let failed = Runner::new(None).run_with(
+        let failed = subject::runner(None).run_with(
             &plan,
-            RunOptions::with_mutant(mutants::find("newest-by-name")),
+            RunOptions::with_mutant(subject::find("newest-by-name")),
         );
-        let runner = Runner::new(mutants::find("clean-too-much"));
+        let runner = subject::runner(subject::find("clean-too-much"));
         let shrunk = runner.smallest(failed, &[], 100, |_| {});
         assert_eq!(
             shrunk.report.detail(),

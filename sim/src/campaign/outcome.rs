@@ -30,7 +30,7 @@ pub struct Campaigned {
 }
 
 impl Campaigned {
-    pub(super) fn count(&mut self, report: &RunReport) {
+    pub fn count(&mut self, report: &RunReport) {
         self.seeds += 1;
         self.client_ops += report.activity.client_ops;
         self.power_cuts += report.activity.crashes;
@@ -104,7 +104,7 @@ impl Failure {
         self.report_file.as_deref()
     }
 
-    pub(super) fn new(report: RunReport) -> Self {
+    pub fn new(report: RunReport) -> Self {
         Failure {
             seed: report.resolved.seed,
             verdict: report.verdict,

@@ -82,7 +82,7 @@ impl Runner {
                 is_of_a_search: search.is_some(),
             };
             // A repetition that a signal has cut short differs for that reason alone.
-            let is_cut_short = || self.external().is_some() && (self.is_interrupted)();
+            let is_cut_short = || self.subject.is_external() && (self.is_interrupted)();
             run.difference = repeat(&plan, &run)?.filter(|_| !is_cut_short());
             std::mem::forget(unwinding);
             Ok(Some((run, search)))
@@ -121,9 +121,10 @@ impl Runner {
         if !(is_sample || has_failed) || !run.can_be_repeated() {
             return None;
         }
-        let repeating = match run.runner.external() {
-            Some(subject) if has_failed => subject.repeating_failure(&run.runner),
-            _ => run.runner.clone(),
+        let repeating = if has_failed {
+            run.runner.subject.repeating_failure(&run.runner)
+        } else {
+            run.runner.clone()
         };
         let Ok(difference) = repeating.compare(plan, &run.report, |trace| {
             let mut options = self.options();

@@ -1,7 +1,7 @@
 //! Checks the rule `acked-durable`: data that was acknowledged as durable survives every crash. It
 //! compares the `Contents` read from a store with the `StoreModel` built from earlier events.
 
-use afterimage_engine::{Event, Index, NodeId, SnapshotMeta};
+use afterimage_host::{Event, Index, NodeId, SnapshotMeta};
 
 use super::{CheckResult, Checker, ClusterModel, DiskDamage, StoreModel, ViolationDetail, broken};
 use crate::model::trace::{Contents, TraceEvent};
@@ -37,7 +37,7 @@ impl Checker for AckedDurable {
 }
 
 /// Checks that `contents` has everything that `store` acknowledged.
-pub(super) fn check(store: &StoreModel, contents: &Contents) -> CheckResult {
+pub fn check(store: &StoreModel, contents: &Contents) -> CheckResult {
     check_hard_state(store, contents)?;
     check_log(store, contents, store.durable_index())
 }
@@ -84,7 +84,7 @@ pub(super) fn check_log(store: &StoreModel, contents: &Contents, upto: Index) ->
     Ok(())
 }
 
-pub(super) fn check_hard_state(store: &StoreModel, contents: &Contents) -> CheckResult {
+pub fn check_hard_state(store: &StoreModel, contents: &Contents) -> CheckResult {
     let (acked, found) = (store.hard_state(), contents.hard_state);
     if found.term < acked.term {
         return broken(format!(

@@ -1,15 +1,13 @@
 //! Passes each observation of a run to the checkers.
 
+use std::any::Any;
 use std::hash::Hash;
 
-use afterimage_engine::{Event, NodeId};
+use afterimage_host::{Event, NodeId};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::available::{Availability, Resources};
 use super::contract::Contract;
-use super::damage_causes::DamageCauses;
-use super::evidence::Evidence;
-use super::repair::RepairCheck;
 use super::{
     CheckResult, Checked, Checker, ClusterCheckers, ClusterModel, DiskDamage, Exemption, Fact,
     Observation, StoreCheckers, converges,
@@ -18,6 +16,22 @@ use crate::model::Finding;
 use crate::model::trace::names::short;
 use crate::model::trace::{Record, TraceEvent};
 use crate::model::verdict::Particulars;
+
+/// The checkers that a subject adds to the general ones. Their [`Checker::observe`] gets each
+/// observation up to the first violation.
+pub trait FurtherCheckers: Checker + Any + Send + Sync {
+    /// Gets each observation before any other checker does, and also after a violation, for example to
+    /// tell whether that is outside the fault model.
+    fn follow(&mut self, seen: Observation, model: &ClusterModel) -> Checked;
+
+    fn duplicate(&self) -> Box<dyn FurtherCheckers>;
+}
+
+impl Clone for Box<dyn FurtherCheckers> {
+    fn clone(&self) -> Self {
+        self.duplicate()
+    }
+}
 
 /// All checkers and their shared model. Only the first violation is kept: a run is not judged any
 /// further after that, because one broken rule breaks others.
@@ -28,11 +42,10 @@ pub struct Checkers {
     of_cluster: Option<Box<ClusterCheckers>>,
     availability: Option<Box<Availability>>,
     contract: Option<Box<Contract>>,
-    evidence: Option<Box<Evidence>>,
-    damage_causes: Option<Box<DamageCauses>>,
-    repair: Option<Box<RepairCheck>>,
-    /// The other checkers still follow the rest of its event, which the explanation includes.
-    repair_violation: Option<Box<Finding>>,
+    further: Option<Box<dyn FurtherCheckers>>,
+    /// Found by [`FurtherCheckers::follow`]. The other checkers still follow the rest of its event,
+    /// which the explanation includes.
+    early_violation: Option<Box<Finding>>,
     /// Shown by a fact. It is reported with the next record, unless that breaks a rule itself.
     observed: Option<Box<Finding>>,
     model: ClusterModel,
@@ -73,10 +86,8 @@ impl Checkers {
             of_cluster: None,
             availability: None,
             contract: None,
-            evidence: None,
-            damage_causes: None,
-            repair: None,
-            repair_violation: None,
+            further: None,
+            early_violation: None,
             observed: None,
             model: ClusterModel::default(),
             violation: None,
@@ -103,18 +114,18 @@ impl Checkers {
     }
 
     /// Passes an observation to each checker. Returns whether the run has a violation at this record,
-    /// or, for any other observation, a new one that needs a record. One of the repair checker does
-    /// not count.
+    /// or, for any other observation, a new one that needs a record. One that
+    /// [`FurtherCheckers::follow`] finds does not count.
     #[inline(always)] // Each caller has one kind of observation.
-    pub(crate) fn observe(&mut self, seen: Observation) -> bool {
+    pub fn observe(&mut self, seen: Observation) -> bool {
         if self.of_stores.is_none() {
             return false;
         }
-        // This checker goes on after a violation, to tell whether that is outside the fault model.
-        if let Err(found) = self.repair.observe(seen, &self.model)
+        if let Some(further) = &mut self.further
+            && let Err(found) = further.follow(seen, &self.model)
             && self.violation.is_none()
         {
-            self.repair_violation.get_or_insert(found);
+            self.early_violation.get_or_insert(found);
         }
         if let Observation::Exemption(exemption) = seen {
             self.exempt(exemption);
@@ -128,8 +139,7 @@ impl Checkers {
         let model = &self.model;
         let available = self.availability.observe(seen, model);
         let causes = (self.contract.observe(seen, model))
-            .and(self.evidence.observe(seen, model))
-            .and(self.damage_causes.observe(seen, model))
+            .and((self.further.as_mut()).map_or(Ok(()), |further| further.observe(seen, model)))
             .and(
                 (self.of_stores.as_mut())
                     .map_or(Ok(()), |of_stores| of_stores.observe(seen, model)),
@@ -177,21 +187,15 @@ impl Checkers {
     }
 
     /// From now on, each request must get an answer, and each refusal must be true.
-    pub(crate) fn check_contract(&mut self) {
+    pub fn check_contract(&mut self) {
         self.contract = Some(Box::default());
     }
 
-    /// From now on, each step of the engine's Raft must rest on what its member has been told.
-    pub(crate) fn check_evidence(&mut self) {
-        self.evidence = Some(Box::default());
+    /// From now on, the membership that a follower uses is checked too, and not only a leader's.
+    pub fn check_membership_of_followers(&mut self) {
         if let Some(of_cluster) = &mut self.of_cluster {
             of_cluster.membership_safety.checks_followers = true;
         }
-    }
-
-    /// From now on, a member needs a cause to call a file damaged or to doubt its votes.
-    pub(crate) fn check_damage_causes(&mut self) {
-        self.damage_causes = Some(Box::default());
     }
 
     /// The error names a request that the member's process has taken and not answered.
@@ -242,17 +246,51 @@ impl Checkers {
         }
     }
 
-    /// For members that repair themselves.
-    pub(crate) fn check_repair(&mut self, check: RepairCheck) {
-        self.repair = Some(Box::new(check));
+    pub fn with_further(mut self, further: impl FurtherCheckers) -> Self {
+        self.further = Some(Box::new(further));
+        self
     }
 
-    pub(crate) fn repair(&self) -> Option<&RepairCheck> {
-        self.repair.as_deref()
+    /// # Panics
+    ///
+    /// Unless [`Checkers::with_further`] was given checkers of this type. The same holds for the next two methods.
+    #[inline]
+    pub fn further<C: FurtherCheckers>(&self) -> &C {
+        let further = self
+            .further
+            .as_deref()
+            .and_then(|further| (further as &dyn Any).downcast_ref());
+        further.expect(OTHER_CHECKERS)
+    }
+
+    pub fn further_mut<C: FurtherCheckers>(&mut self) -> &mut C {
+        downcast(&mut self.further)
+    }
+
+    /// Like [`Checkers::observe`], for a fact that only the further checkers understand. The two
+    /// functions take the places of [`FurtherCheckers::follow`] and [`Checker::observe`].
+    #[inline]
+    pub fn tell<C: FurtherCheckers>(
+        &mut self,
+        follow: impl FnOnce(&mut C, &ClusterModel) -> Checked,
+        observe: impl FnOnce(&mut C, &ClusterModel) -> Checked,
+    ) -> bool {
+        let further = downcast(&mut self.further);
+        let followed = follow(further, &self.model);
+        if self.violation.is_some() {
+            return false;
+        }
+        if let Err(found) = followed {
+            self.early_violation.get_or_insert(found);
+        }
+        if let Err(found) = observe(further, &self.model) {
+            self.observed.get_or_insert(found);
+        }
+        self.observed.is_some()
     }
 
     /// From now on, a healthy majority must keep serving.
-    pub(crate) fn check_availability(&mut self, resources: Resources) {
+    pub fn check_availability(&mut self, resources: Resources) {
         self.availability = Some(Box::new(Availability::new(resources)));
     }
 
@@ -286,8 +324,18 @@ impl Checkers {
 
     /// The first violation so far.
     pub fn violation(&self) -> Option<&Finding> {
-        self.repair_violation.as_deref().or(self.violation.as_ref())
+        self.early_violation.as_deref().or(self.violation.as_ref())
     }
+}
+
+const OTHER_CHECKERS: &str = "the run has no further checkers of this type";
+
+#[inline]
+fn downcast<C: FurtherCheckers>(further: &mut Option<Box<dyn FurtherCheckers>>) -> &mut C {
+    let further = further
+        .as_deref_mut()
+        .and_then(|further| (further as &mut dyn Any).downcast_mut());
+    further.expect(OTHER_CHECKERS)
 }
 
 /// The node, message or other details that a record is about.

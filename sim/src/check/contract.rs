@@ -6,8 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_engine::node::Reply;
-use afterimage_engine::{Index, NodeId, Term};
+use afterimage_host::{Index, NodeId, Reply, Term};
 
 use super::{Checked, Checker, ClusterModel, Fact, Observation};
 use crate::model::kv::{Operation, answered_value};
@@ -63,13 +62,7 @@ impl Contract {
     #[inline]
     fn fact(&mut self, id: NodeId, fact: Fact, model: &ClusterModel) -> Checked {
         match fact {
-            Fact::Sends(_)
-            | Fact::Takes(..)
-            | Fact::StartsInDoubt
-            | Fact::OpensOn(_)
-            | Fact::FileIsDamaged(..)
-            | Fact::HasSnapshot { .. }
-            | Fact::WritesHint(_) => Ok(()),
+            Fact::TakesSnapshot(..) | Fact::OpensOn(_) | Fact::FileIsDamaged(..) => Ok(()),
             Fact::Request(request) => {
                 let request_id = (request.client, request.sequence);
                 *self.unanswered.entry((id, request_id)).or_default() += 1;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::{CheckResult, Checker, ClusterModel, NodeState, broken};
 use crate::model::member::Status;
@@ -198,7 +198,7 @@ impl Converges {
 mod tests {
     // The tests build traces by hand. `ends_as(node, role, term, applied, state_hash)` is a
     // node's final report, and `rotten(node)` damages its disk.
-    use afterimage_engine::Role::{Follower, Leader};
+    use afterimage_host::Role::{Follower, Leader};
 
     use super::super::testing::*;
     use crate::model::verdict::Invariant::Converges as RULE;

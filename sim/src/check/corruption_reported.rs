@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_engine::{Event, Index, NodeId};
+use afterimage_host::{Event, Index, NodeId};
 
 use super::{
     CheckResult, Checker, ClusterModel, DiskDamage, NodeModel, NodeState, StoreModel,
@@ -222,7 +222,7 @@ mod tests {
         Contents {
             unreadable: Some("log-1 is corrupt at offset 600".to_owned().into()),
             corrupt,
-            last_index: afterimage_engine::Index(3),
+            last_index: afterimage_host::Index(3),
             ..short()
         }
     }

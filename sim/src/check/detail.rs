@@ -1,6 +1,6 @@
 //! The error type of the checkers: [`ViolationDetail`] describes how an invariant was violated.
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use crate::model::trace::names::EntryName;
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_engine::{NodeId, Term};
+use afterimage_host::{NodeId, Term};
 
 use super::{CheckResult, Checker, ClusterModel, broken};
 use crate::model::member::Claim;
@@ -51,7 +51,7 @@ impl ElectionSafety {
 
 #[cfg(test)]
 mod tests {
-    use afterimage_engine::Role::{Candidate, Leader};
+    use afterimage_host::Role::{Candidate, Leader};
 
     use super::super::testing::*;
     use crate::model::verdict::Invariant::ElectionSafety as RULE;

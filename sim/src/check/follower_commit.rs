@@ -6,8 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_engine::raft::Body;
-use afterimage_engine::{Event, Index, NodeId, Role, Term};
+use afterimage_host::{Event, Index, NodeId, Role, Term};
 
 use super::{CheckResult, Checked, Checker, ClusterModel, Fact, Observation, broken};
 use crate::model::member::Claim;
@@ -34,11 +33,8 @@ impl Checker for FollowerCommit {
     /// A follower that has a snapshot's last entry commits it without an install.
     #[inline(always)]
     fn observe(&mut self, seen: Observation, _: &ClusterModel) -> Checked {
-        if let Observation::Fact(id, Fact::Takes(envelope, _), _) = seen
-            && let Some(message) = envelope.message()
-            && let Body::Snapshot { meta, .. } = &message.body
-        {
-            self.show(id, message.term, meta.last_index);
+        if let Observation::Fact(id, Fact::TakesSnapshot(term, end), _) = seen {
+            self.show(id, term, end);
         }
         Ok(())
     }
@@ -88,9 +84,9 @@ impl Checker for FollowerCommit {
 
 #[cfg(test)]
 mod tests {
-    use afterimage_engine::Role::Follower;
-    use afterimage_engine::raft::{Body, Message};
-    use afterimage_engine::{Index, NodeId, SnapshotMeta, Term};
+    use afterimage_host::Role::Follower;
+    use afterimage_host::raft::Body;
+    use afterimage_host::{Index, Term};
 
     use super::super::testing::*;
     use crate::model::verdict::Invariant::StateMachineSafety as RULE;
@@ -113,29 +109,10 @@ mod tests {
             .sent(2, 1, 2, up_to(2));
         start.committed(1, 2, 2).passes();
         start.committed(1, 3, 2).breaks(RULE);
-        let meta = SnapshotMeta {
-            last_index: Index(3),
-            last_term: Term(1),
-            ..SnapshotMeta::default()
-        };
-        let (offset, data, done) = (0, Vec::new(), false);
-        let (from, to, term) = (NodeId(2), NodeId(1), Term(2));
-        let body = Body::Snapshot {
-            meta,
-            offset,
-            data,
-            done,
-        };
-        let piece = afterimage_testing::Peers::default().envelope(Message {
-            from,
-            to,
-            term,
-            body,
-        });
         let offered = start
             .append(1, "1/4")
             .observed()
-            .fact(1, super::Fact::Takes(&piece, 1));
+            .fact(1, super::Fact::TakesSnapshot(Term(2), Index(3)));
         offered.then(|it| it.committed(1, 3, 2)).passes();
         offered
             .then(|it| it.committed(1, 4, 2))

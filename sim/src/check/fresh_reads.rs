@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_engine::node::Reply;
+use afterimage_host::Reply;
 
 use super::{CheckResult, Checker, ClusterModel, broken};
 use crate::model::kv::{Answer, Operation, UNVERSIONED};

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::hash::Hash;
 
-use afterimage_engine::{Event, HardState, NodeId, Role, Term};
+use afterimage_host::{Event, HardState, NodeId, Role, Term};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{CheckResult, Checker, ClusterModel, broken};
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn in_memory() {
-        use afterimage_engine::Role::{Candidate, Follower, PreCandidate};
+        use afterimage_host::Role::{Candidate, Follower, PreCandidate};
         let start = new_store().voted(1, 2, 3);
         start.voted(1, 2, 3).voted(1, 3, 1).passes();
         start.voted(1, 2, 1).breaks(RULE);

@@ -1,7 +1,7 @@
 //! Decides from a damaged disk's bytes whether an open could have noticed the loss of the log's end.
 
-use afterimage_engine::Index;
-use afterimage_engine::repair::Position;
+use afterimage_host::Index;
+use afterimage_host::repair::Position;
 
 use super::StoreModel;
 use crate::disk::{FaultKind, OpOutcome};
@@ -9,7 +9,7 @@ use crate::model::trace::{Contents, TraceEvent};
 
 /// What the damage had spared when the latest open began. Further damage empties it.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Intact {
+pub struct Intact {
     /// Each record of the log, with the index that it states to be durable.
     pub records: Vec<(Position, Index)>,
     pub hint: Index,
@@ -31,7 +31,7 @@ impl Intact {
 
     /// The last of those that no torn write explains: it continues the records that were found, or it
     /// proves that the first missing one was durable.
-    pub(super) fn wrongly_dropped(&self, acked: &StoreModel, found: &Contents) -> Option<Position> {
+    pub fn wrongly_dropped(&self, acked: &StoreModel, found: &Contents) -> Option<Position> {
         let missing = found.last_index.next();
         let is_wrong = |(at, floor): &&(Position, Index)| {
             *floor >= missing || (at.index == missing && found.last_index > found.snapshot_index())
@@ -45,7 +45,7 @@ impl Intact {
 
 /// The files in which a fault may have removed data without leaving a bad checksum.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct SilentLosses {
+pub struct SilentLosses {
     pub log: bool,
     pub hard_state: bool,
 }

@@ -1,7 +1,7 @@
 //! Checks the rule `leader-completeness`: a leader has every entry committed in earlier terms
 //! (Raft thesis, figure 3.2).
 
-use afterimage_engine::{Event, Index, NodeId, Role, Term};
+use afterimage_host::{Event, Index, NodeId, Role, Term};
 
 use super::{CheckResult, Checker, ClusterModel, NodeModel, ViolationDetail};
 use crate::model::trace::TraceEvent;
@@ -65,7 +65,7 @@ fn check_entries(model: &ClusterModel, node: &NodeModel, term: Term) -> CheckRes
 
 #[cfg(test)]
 mod tests {
-    use afterimage_engine::Role::Leader;
+    use afterimage_host::Role::Leader;
 
     use super::super::testing::*;
     use crate::model::verdict::Invariant::LeaderCompleteness as RULE;

@@ -1,7 +1,7 @@
 //! Checks the rule `log-contiguous` on the events of a simulated run: indexes have no gap, and
 //! terms never decrease. `ClusterModel` is the state that the run's earlier events imply.
 
-use afterimage_engine::{EntryId, Event, Index, NodeId, Term};
+use afterimage_host::{EntryId, Event, Index, NodeId, Term};
 
 use super::{CheckResult, Checker, ClusterModel, StoreModel, broken};
 use crate::model::trace::{Contents, TraceEvent};
@@ -123,7 +123,7 @@ mod tests {
             .up(1, short)
             .breaks(crate::model::verdict::Invariant::SnapshotCoversLog);
         let mut shifted = whole;
-        shifted.first_index = afterimage_engine::Index(2);
+        shifted.first_index = afterimage_host::Index(2);
         start.up(1, shifted).breaks(RULE);
     }
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_engine::{EntryId, Event, Index, NodeId, Term};
+use afterimage_host::{EntryId, Event, Index, NodeId, Term};
 
 use super::{CheckResult, Checker, ClusterModel, StoreModel, ViolationDetail};
 use crate::model::trace::TraceEvent;

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_engine::{
+use afterimage_host::{
     EntryId, Event, HardState, Index, Membership, NodeId, Role, SnapshotMeta, Term,
 };
 
@@ -274,8 +274,8 @@ fn quorums_overlap(one: &[NodeId], other: &[NodeId]) -> bool {
 mod tests {
     // The tests build traces by hand. "2/3" is the entry of term 2 at index 3. The arguments are
     // `changed(node, index, voters)`, `committed(node, index, term)` and `durable(node, index)`.
-    use afterimage_engine::Role::Leader;
-    use afterimage_engine::{Membership, NodeId};
+    use afterimage_host::Role::Leader;
+    use afterimage_host::{Membership, NodeId};
 
     use super::super::testing::*;
     use super::quorums_overlap;

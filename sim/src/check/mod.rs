@@ -5,70 +5,71 @@
 //! is in one shared [`ClusterModel`], built from the records.
 //!
 //! Some rules need an action, such as opening a copy of a disk, or facts that no record has. The code
-//! that executes the plan then passes the result to a function here, which decides: see `one_store`,
-//! `programs` and `resources`.
+//! that executes the plan then passes the result to a function here, which decides: see
+//! `own_invariant`. A subject can add [`FurtherCheckers`].
 
-mod acked_durable;
+pub mod acked_durable;
 pub(crate) mod all;
-pub(crate) mod available;
+pub mod available;
 mod contract;
 pub(crate) mod converges;
 mod corruption_reported;
-mod damage_causes;
+
 mod detail;
 mod election_safety;
-mod evidence;
-#[cfg(test)]
-mod exemptions;
+
 mod follower_commit;
 mod fresh_reads;
 mod hard_state_monotonic;
-pub(crate) mod intact;
+pub mod intact;
 mod leader_completeness;
 mod linearizable;
 mod log_contiguous;
 mod log_matching;
 mod membership_safety;
-mod model;
+pub mod model;
 mod newer_term;
 mod no_resurrection;
 mod observation;
-pub(crate) mod on_disk;
-pub(crate) mod one_store;
+
 pub(crate) mod own_invariant;
 mod persist_before_send;
 mod recovery_available;
 mod recovery_idempotent;
-pub(crate) mod repair;
-pub(crate) mod resources;
+
 mod snapshot_covers_log;
-mod snapshot_state;
+
 mod span;
 mod state_machine_safety;
 mod store_model;
-mod stored;
+
 #[cfg(test)]
 pub(crate) mod testing;
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 use xxhash_rust::xxh3::Xxh3;
 
-pub use self::all::Checkers;
-use self::detail::{CheckResult, ViolationDetail, broken};
-pub(crate) use crate::model::plan::{DISK_ROLLED_BACK, DISK_WIPED, FILE_DELETED};
+pub use self::all::{Checkers, FurtherCheckers};
+use self::detail::broken;
+pub use self::detail::{CheckResult, ViolationDetail};
+pub use crate::model::plan::DISK_ROLLED_BACK;
+pub use crate::model::plan::DISK_WIPED;
+pub use crate::model::plan::FILE_DELETED;
 use crate::model::trace::{Contents, Record, TraceEvent};
 use crate::model::verdict::Invariant;
 use crate::model::{Finding, RuleId};
 pub use model::{ClusterModel, Committed, DISK_LOST, DiskDamage, NodeModel, NodeState};
-pub(crate) use observation::{Exemption, Fact, Observation};
+pub use observation::Exemption;
+pub use observation::Fact;
+pub use observation::Observation;
 pub use span::Span;
 pub use store_model::{Snapshot, StoreModel};
 
-type Checked = Result<(), Box<Finding>>;
+pub type Checked = Result<(), Box<Finding>>;
 
 /// Watches a run and reports when its rule is broken. Each checker implements the methods that it
 /// needs. `model` is the state before the record.
-trait Checker {
+pub trait Checker {
     /// Gets every observation, and names the rule itself. The other methods get only some records,
     /// and report under the rule with which the checker is listed below.
     #[inline(always)]
@@ -154,7 +155,7 @@ checkers! {
     recovery_idempotent::RecoveryIdempotent => Invariant::RecoveryIdempotent,
     recovery_available::RecoveryAvailable => Invariant::RecoveryAvailable,
     hard_state_monotonic::HardStateMonotonic => Invariant::HardStateMonotonic,
-    stored::Stored => RuleId::SnapshotStored,
+
 }
 
 checkers! {
@@ -165,7 +166,7 @@ checkers! {
     leader_completeness::LeaderCompleteness => Invariant::LeaderCompleteness,
     membership_safety::MembershipSafety => Invariant::MembershipSafety,
     state_machine_safety::StateMachineSafety => Invariant::StateMachineSafety,
-    snapshot_state::SnapshotState => RuleId::SnapshotState,
+
     follower_commit::FollowerCommit => RuleId::FollowerCommit,
     newer_term::NewerTerm => RuleId::HeedsNewerTerm,
     fresh_reads::FreshReads => Invariant::FreshReads,
@@ -182,7 +183,7 @@ fn violation(rule: RuleId, detail: ViolationDetail) -> Box<Finding> {
 
 /// Checks what an open has found on a copy of the disk. `after_damage` is what a fault has left intact,
 /// if the open has reported an ambiguous tail.
-pub(crate) fn check_copy(
+pub fn check_copy(
     acked: &StoreModel,
     found: &Contents,
     after_damage: Option<intact::Intact>,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_engine::{EntryId, Event, Index, Membership, NodeId, Term};
+use afterimage_host::{EntryId, Event, Index, Membership, NodeId, Term};
 
 use super::intact::{Intact, SilentLosses};
 use super::span::Span;
@@ -52,9 +52,9 @@ pub struct NodeModel {
     /// its log again. Cleared when the node reports a membership, or has lost the entry.
     membership_before_boot: Option<(Index, Membership)>,
     /// It has repaired all damage so far.
-    pub(super) is_repaired: bool,
-    pub(super) intact: Intact,
-    pub(super) silent_losses: SilentLosses,
+    pub is_repaired: bool,
+    pub intact: Intact,
+    pub silent_losses: SilentLosses,
 }
 
 /// How badly a node's disk is damaged, from the least to the worst.
@@ -125,7 +125,7 @@ impl ClusterModel {
     }
 
     /// Whether the node is a member, or a later change in some log makes it one.
-    pub(crate) fn may_be_member(&self, id: NodeId) -> bool {
+    pub fn may_be_member(&self, id: NodeId) -> bool {
         let committed_at = self.members.as_ref().map(|(at, _)| *at);
         let mut in_use = self.nodes.values().flat_map(|node| &node.membership);
         self.is_member(id) || in_use.any(|(at, it)| Some(*at) > committed_at && takes_part(it, id))
@@ -138,7 +138,7 @@ impl ClusterModel {
     }
 
     /// Whether the node is the only voter in the membership that it uses.
-    pub(crate) fn is_only_voter(&self, id: NodeId) -> bool {
+    pub fn is_only_voter(&self, id: NodeId) -> bool {
         let membership = self.node(id).membership.as_ref();
         membership.is_some_and(|(_, membership)| membership.voters == [id])
     }
@@ -167,7 +167,7 @@ impl ClusterModel {
     }
 
     /// The memberships that may be in force: see [`ClusterModel::is_quorum`].
-    pub(super) fn memberships(&self) -> impl Iterator<Item = &Membership> {
+    pub fn memberships(&self) -> impl Iterator<Item = &Membership> {
         self.members.iter().flat_map(|(committed_at, committed)| {
             let healthy = self.nodes.iter().filter(|(id, _)| self.is_healthy(**id));
             let newer = healthy
@@ -271,7 +271,7 @@ impl NodeModel {
     }
 }
 
-pub(super) fn is_majority(membership: &Membership, belongs: impl Fn(NodeId) -> bool) -> bool {
+pub fn is_majority(membership: &Membership, belongs: impl Fn(NodeId) -> bool) -> bool {
     let voters = &membership.voters;
     voters.iter().filter(|id| belongs(**id)).count() * 2 > voters.len()
 }

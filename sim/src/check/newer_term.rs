@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_engine::{NodeId, Term};
+use afterimage_host::{NodeId, Term};
 
 use super::{CheckResult, Checker, ClusterModel, broken};
 use crate::model::member::Claim;
@@ -65,7 +65,7 @@ fn answer_term(claim: Claim, id: NodeId) -> Option<Term> {
 
 #[cfg(test)]
 mod tests {
-    use afterimage_engine::Role::Leader;
+    use afterimage_host::Role::Leader;
 
     use super::super::testing::*;
     use crate::model::verdict::Invariant::HardStateMonotonic as RULE;

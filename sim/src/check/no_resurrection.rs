@@ -2,7 +2,7 @@
 //! truncation it acknowledged. After each open and each read-back, its contents are compared with
 //! the `StoreModel`, which is built from the earlier events of the run.
 
-use afterimage_engine::{EntryId, Event, NodeId, SnapshotMeta};
+use afterimage_host::{EntryId, Event, NodeId, SnapshotMeta};
 
 use super::{CheckResult, Checker, ClusterModel, Span, StoreModel, ViolationDetail, broken};
 use crate::model::trace::names::EntryName;

@@ -1,6 +1,6 @@
 //! The rule that a user's protocol states itself, in `Member::invariant`.
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use crate::model::{Finding, RuleId};
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_engine::{Event, Index, NodeId, Term};
+use afterimage_host::{Event, Index, NodeId, Term};
 
 use super::{CheckResult, Checker, ClusterModel, StoreModel, broken};
 use crate::model::member::Claim;
@@ -94,8 +94,8 @@ fn check(store: &StoreModel, claim: Claim, end_of: impl Fn(Term) -> Option<Index
 
 #[cfg(test)]
 mod tests {
-    use afterimage_engine::raft::Body;
-    use afterimage_engine::{Index, Term};
+    use afterimage_host::raft::Body;
+    use afterimage_host::{Index, Term};
 
     use super::super::testing::*;
     use crate::model::verdict::Invariant::PersistBeforeSend as RULE;

@@ -1,6 +1,6 @@
 //! Checks the rule `recovery-available`: a node can always restart, unless its disk was damaged.
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::{CheckResult, Checker, ClusterModel, broken};
 use crate::model::trace::TraceEvent;

@@ -5,16 +5,16 @@
 use std::collections::BTreeMap;
 use std::hash::Hash;
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::damage_causes::file_name;
-use super::on_disk::copies::SECTOR;
 use super::{
     CheckResult, Checked, Checker, ClusterModel, DiskDamage, Fact, Observation, StoreModel,
     acked_durable, no_resurrection,
 };
 use crate::disk::{OpKind, OpOutcome, OpRecord};
+use crate::model::plan::SECTOR;
+use crate::model::trace::names::file_name;
 use crate::model::trace::{Complaint, Contents, TraceEvent};
 
 /// After a power cut there is no unsynced data, so all opens must agree exactly until the node runs

@@ -1,7 +1,7 @@
 //! Checks the rule `snapshot-covers-log` whenever a store is opened or read back: all its data is
 //! readable, no entry is missing between snapshot and log, and the log reaches the snapshot's end.
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::{CheckResult, Checker, ClusterModel, broken};
 use crate::model::trace::{Contents, TraceEvent};

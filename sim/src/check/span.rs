@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use afterimage_engine::Index;
+use afterimage_host::Index;
 
 /// A run of items, one for each index from [`Span::first`] to [`Span::last`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeSet;
 
-use afterimage_engine::repair::Position;
-use afterimage_engine::{EntryId, Event, HardState, Index, SnapshotMeta, Term};
+use afterimage_host::repair::Position;
+use afterimage_host::{EntryId, Event, HardState, Index, SnapshotMeta, Term};
 
 use super::span::Span;
 use crate::model::trace::Contents;
@@ -224,7 +224,7 @@ impl StoreModel {
     }
 
     /// Forgets what was promised, after a loss that the store has rightly reported.
-    pub(super) fn restart(&mut self, contents: &Contents) {
+    pub fn restart(&mut self, contents: &Contents) {
         let snapshots_given = std::mem::take(&mut self.snapshots_given);
         *self = StoreModel {
             snapshots_given,

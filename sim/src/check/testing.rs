@@ -4,22 +4,24 @@
 //! Entries are named as in traces: `2/5` is the entry with index 5, written in term 2, and `2/5..7`
 //! are three of them. `2/5-forged` has the same name, but other content. A snapshot is given by the
 //! last entry that it covers. The first argument of most methods is the node.
+#![allow(
+    dead_code,
+    reason = "the tests of two crates include this file, and each uses a part"
+)]
 
-use afterimage_engine::node::{Reply, RequestKind};
-use afterimage_engine::raft::{Body, Message};
-use afterimage_engine::store::Report;
-use afterimage_engine::{
-    EntryId, Event, HardState, Index, Membership, NodeId, Role, SnapshotMeta, Term,
+use afterimage_host::raft::{Body, Message};
+use afterimage_host::store::Report;
+use afterimage_host::{
+    EntryId, Event, HardState, Index, Membership, NodeId, Reply, RequestKind, Role, SnapshotMeta,
+    Term,
 };
-
-use super::repair::RepairCheck;
-use super::{ClusterModel, Fact, Observation};
-use crate::check::all::Checkers;
-use crate::disk::{CrashReport, DamageKind, FaultKind, OpKind, OpOutcome, OpRecord};
-use crate::model::kv::Operation;
-use crate::model::member::{Claim, Sent, Status};
-use crate::model::trace::{Contents, Record, TraceEvent};
-use crate::model::verdict::Invariant;
+use afterimage_sim::check::available::Resources;
+use afterimage_sim::check::{Checkers, ClusterModel, Fact, Observation};
+use afterimage_sim::disk::{CrashReport, DamageKind, FaultKind, OpKind, OpOutcome, OpRecord};
+use afterimage_sim::kv::Operation;
+use afterimage_sim::member::{Claim, Sent, Status};
+use afterimage_sim::trace::{Contents, Record, TraceEvent};
+use afterimage_sim::verdict::Invariant;
 
 /// A run, written down record by record. Each method returns a longer copy, so that one
 /// beginning can be continued in several ways.
@@ -145,7 +147,7 @@ pub fn three_members() -> Stream {
     founded(&[1, 2, 3])
 }
 
-fn founded(voters: &[u64]) -> Stream {
+pub fn founded(voters: &[u64]) -> Stream {
     let starts = |stream: Stream, id: &u64| stream.boot(*id).up(*id, empty());
     voters.iter().fold(Stream::new().members(voters), starts)
 }
@@ -519,7 +521,7 @@ pub fn op(n: u64, kind: OpKind, path: &str, offset: u64, outcome: OpOutcome) -> 
 
 /// The checkers in the middle of a run, for tests that need more than records.
 #[derive(Clone)]
-pub struct Observed(Checkers);
+pub struct Observed(pub Checkers);
 
 impl Stream {
     #[track_caller]
@@ -529,18 +531,7 @@ impl Stream {
 }
 
 impl Observed {
-    /// Three members that repair themselves.
-    pub fn repairing() -> Self {
-        Observed::repairing_among(&[1, 2, 3])
-    }
-
-    pub fn repairing_among(voters: &[u64]) -> Self {
-        let mut checkers = Checkers::of_a_cluster();
-        checkers.check_repair(RepairCheck::new(/* timeout_ticks */ 0));
-        Observed(checkers).then(|_| founded(voters))
-    }
-
-    pub fn available_with(mut self, resources: super::available::Resources) -> Self {
+    pub fn available_with(mut self, resources: Resources) -> Self {
         self.0.check_availability(resources);
         self
     }
@@ -564,10 +555,6 @@ impl Observed {
 
     pub fn model(&self) -> &ClusterModel {
         self.0.model()
-    }
-
-    pub fn repair(&self) -> &RepairCheck {
-        self.0.repair().unwrap()
     }
 
     #[track_caller]

@@ -4,14 +4,14 @@
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use afterimage_engine::repair::RepairEvent;
-use afterimage_engine::{Env, Event};
+use afterimage_host::repair::RepairEvent;
+use afterimage_host::{Env, Event};
 
 use crate::execute::ambient;
 use crate::rng::SimRng;
 
 #[derive(Debug)]
-pub(crate) struct SimEnv {
+pub struct SimEnv {
     now_us: AtomicU64,
     /// How far the wall clock is ahead of simulated time.
     ahead_ms: AtomicI64,
@@ -22,8 +22,6 @@ pub(crate) struct SimEnv {
 struct Inner {
     rng: SimRng,
     events: Vec<Event>,
-    /// `events` has these too, but the trace takes those before the checker of repairs can ask.
-    repairs: Vec<RepairEvent>,
 }
 
 impl SimEnv {
@@ -34,7 +32,6 @@ impl SimEnv {
             inner: Mutex::new(Inner {
                 rng: SimRng::new(seed, rng_stream),
                 events: Vec::new(),
-                repairs: Vec::new(),
             }),
         }
     }
@@ -48,10 +45,6 @@ impl SimEnv {
 
     pub fn take_events(&self) -> Vec<Event> {
         std::mem::take(&mut self.lock().events)
-    }
-
-    pub fn take_repairs(&self) -> Vec<RepairEvent> {
-        std::mem::take(&mut self.lock().repairs)
     }
 
     /// Like [`SimEnv::take_events`], but leaves an empty buffer to the node, so that none has to be
@@ -77,14 +70,10 @@ impl Env for SimEnv {
     }
 
     fn observe(&self, event: Event) {
-        let mut inner = self.lock();
-        if let Event::Repair(repair) = &event {
-            // The scrub would fill the trace.
-            if let RepairEvent::Scrubbed { .. } = **repair {
-                return;
-            }
-            inner.repairs.push((**repair).clone());
+        // The scrub would fill the trace.
+        if !matches!(&event, Event::Repair(repair) if matches!(**repair, RepairEvent::Scrubbed { .. }))
+        {
+            self.lock().events.push(event);
         }
-        inner.events.push(event);
     }
 }

@@ -3,13 +3,10 @@
 //! report. It is unrelated to the crate `afterimage-recorder`, which records real programs.
 
 use afterimage_disk::__private::{FateRow, power_cut_with_rows, safe_line};
-use afterimage_engine::__private::take_branch;
-use afterimage_engine::repair::Position;
-use afterimage_engine::{Event, NodeId, Role};
+use afterimage_host::{Event, NodeId, Role};
 
 use crate::check::all::Checkers;
 use crate::check::available::Resources;
-use crate::check::on_disk::stored::durable_snapshot;
 use crate::check::{ClusterModel, Exemption, Fact, Observation};
 use crate::disk::{CrashReport, Fates, OpOutcome, SimFs};
 use crate::model::fault_model::{UNNOTICED_LOSS, UnnoticedLoss, WAITS_FOR_REPAIR, WaitCause};
@@ -61,7 +58,7 @@ impl Recorder {
             digest: Digest::default(),
             report: RunReport::empty(Plan::default(), Verdict::Vacuous),
             faults: Vec::new(),
-            sometimes: Sometimes::new(),
+            sometimes: Sometimes::default(),
             watermarks: Watermarks::default(),
             checkers,
             own_violation: None,
@@ -170,53 +167,23 @@ impl Recorder {
         !self.faults.is_empty()
     }
 
-    pub fn check_damage_causes(&mut self) {
-        self.checkers.check_damage_causes();
-    }
-
-    pub(crate) fn check_availability(&mut self, resources: Resources) {
+    pub fn check_availability(&mut self, resources: Resources) {
         self.checkers.check_availability(resources);
     }
 
     /// Passes an observation other than a record to the checkers. Returns whether it shows a violation,
     /// whose explanation needs a record next.
     #[inline(always)]
-    pub(crate) fn observe(&mut self, seen: Observation) -> bool {
+    pub fn observe(&mut self, seen: Observation) -> bool {
         self.checkers.observe(seen)
     }
 
     #[inline]
-    pub(crate) fn fact(&mut self, node: NodeId, fact: Fact) -> bool {
+    pub fn fact(&mut self, node: NodeId, fact: Fact) -> bool {
         self.observe(Observation::Fact(node, fact, self.last_message_number))
     }
 
-    /// Shows the checkers the snapshot that the node acknowledges with its next record, if it does.
-    pub fn check_snapshot(&mut self, node: NodeId, event: &Event, disk: &SimFs, sessions_max: u32) {
-        let (Event::SnapshotSaved { meta } | Event::SnapshotInstalled { meta, .. }) = event else {
-            return;
-        };
-        let end = Position::new(meta.last_term, meta.last_index);
-        let stored = durable_snapshot(disk);
-        let is_violated = self.fact(
-            node,
-            Fact::HasSnapshot {
-                end,
-                stored: stored.as_ref(),
-                sessions_max,
-            },
-        );
-        let is_lost = stored.is_none_or(|snapshot| snapshot.end != end);
-        if is_violated
-            && is_lost
-            && let Some(walkthrough) = &mut self.walkthrough
-        {
-            let (cut, rows) = power_cut_with_rows(&disk.fork(), &Fates::Lose);
-            walkthrough.keep_fates(rows);
-            walkthrough.fail_next_record_by(cut);
-        }
-    }
-
-    pub(crate) fn exempt(&mut self, exemption: Exemption) {
+    pub fn exempt(&mut self, exemption: Exemption) {
         self.observe(Observation::Exemption(exemption));
     }
 
@@ -278,7 +245,7 @@ impl Recorder {
     }
 
     /// The account of what the plan's steps have done, if the events are kept.
-    pub(crate) fn step_effects(&mut self) -> Option<&mut StepEffects> {
+    pub fn step_effects(&mut self) -> Option<&mut StepEffects> {
         Some(&mut self.walkthrough.as_mut()?.effects)
     }
 
@@ -318,6 +285,15 @@ impl Recorder {
     pub fn next_message_number(&mut self) -> u64 {
         self.last_message_number += 1;
         self.last_message_number
+    }
+
+    /// The number of messages that the run has sent so far.
+    pub fn messages(&self) -> u64 {
+        self.last_message_number
+    }
+
+    pub fn checkers_mut(&mut self) -> &mut Checkers {
+        &mut self.checkers
     }
 
     /// What the run has shown so far, as the checkers see it.
@@ -416,7 +392,7 @@ impl Recorder {
         if let Some(walkthrough) = &mut self.walkthrough {
             walkthrough.broken_rule = violation.as_ref().map(|found| found.rule);
         }
-        let is_single_store = resolved.is_for_a_store();
+
         let faults = self.faults.into_iter().collect();
         RunReport {
             verdict,
@@ -429,9 +405,9 @@ impl Recorder {
             },
             kinds: resolved.kinds(&faults),
             faults,
-            sometimes: self.sometimes.counts_with_spots(is_single_store),
+            sometimes: self.sometimes.counts(),
             watermarks: self.watermarks.highest().clone(),
-            branches: std::iter::from_fn(take_branch).collect(),
+
             resolved,
             trace: self.text,
             walkthrough: self.walkthrough,

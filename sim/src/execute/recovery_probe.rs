@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use afterimage_engine::{Event, Host};
+use afterimage_host::{Event, Host};
 
 use crate::disk::{Fates, SimFs};
 use crate::execute::env::SimEnv;
@@ -19,7 +19,7 @@ use crate::rng::Ratio;
 /// included.
 const STEPS_MAX: u64 = 40;
 
-pub(crate) struct RecoveryProbe {
+pub struct RecoveryProbe {
     /// The copy, from before the open.
     pub disk: SimFs,
     pub mutant: Option<&'static MutantInfo>,

@@ -18,7 +18,7 @@ fn on<T>(_: Disk, work: impl FnOnce() -> T) -> T {
 
 /// The default has no disk: the engine needs none.
 #[derive(Default)]
-pub(crate) struct DiskScope(Option<Disk>);
+pub struct DiskScope(Option<Disk>);
 
 impl DiskScope {
     pub fn of(fs: &Arc<dyn Fs>) -> Self {

@@ -10,8 +10,7 @@ use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 use std::mem::{Discriminant, discriminant};
 
-use afterimage_engine::node::RequestKind;
-use afterimage_engine::{Event, Index, NodeId, Phase, Role, Term};
+use afterimage_host::{Event, Index, NodeId, Phase, RequestKind, Role, Term};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::check::{ClusterModel, NodeModel};

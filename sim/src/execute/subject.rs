@@ -3,28 +3,24 @@
 use std::any::Any;
 use std::fmt::Debug;
 use std::panic::RefUnwindSafe;
-use std::sync::Arc;
 
 use serde_json::Value;
 
 use super::Runner;
+use crate::generate::{Scenario, UnknownScenario, Vocabulary};
 use crate::model::memory::TraceSink;
-use crate::model::protocol::Protocol;
+use crate::model::mutants::MutantInfo;
 use crate::model::run::RunOptions;
 use crate::model::story::{Account, Story};
 use crate::model::{Plan, RunReport};
 
-#[derive(Debug, Clone)]
-pub(crate) enum Subject {
-    /// The engine, or a user's protocol.
-    Protocol(&'static Protocol),
-    External(Arc<dyn ExternalSubject>),
-}
-
 /// Members that another crate implements, on a [`World`](super::world::World) of their own. They run
 /// outside of this process, so a panic or a hang of their run is no verdict on them.
 
-pub trait ExternalSubject: Any + Debug + Send + Sync + RefUnwindSafe {
+/// What a [`Runner`] tests: a [user's protocol](super::protocol::UserProtocol), or members that another
+/// crate implements. Only [`Subject::run`] is required.
+#[allow(unused_variables, reason = "the names document the arguments")]
+pub trait Subject: Any + Debug + Send + Sync + RefUnwindSafe {
     /// Carries out the plan on this thread. With a sink, the trace keeps only its latest events.
     fn run(
         &self,
@@ -33,21 +29,89 @@ pub trait ExternalSubject: Any + Debug + Send + Sync + RefUnwindSafe {
         options: &RunOptions,
         sink: Option<&TraceSink>,
     ) -> RunReport;
-    fn budgets(&self) -> &'static Budgets;
+
+    /// Whether its members run outside of this process. A panic or a hang of the run is then no verdict
+    /// on them, a signal ends the run, and the subject [explains](Subject::explain) its failures itself.
+    fn is_external(&self) -> bool {
+        false
+    }
+
+    /// If not, the thread of a run can't change real files.
+    fn allows_real_io(&self) -> bool {
+        true
+    }
+
+    /// What reports must say is not tested.
+    fn untested(&self) -> Option<&'static str> {
+        None
+    }
+
+    fn budgets(&self) -> &'static Budgets {
+        &OF_PROTOCOLS
+    }
+
     /// Whether a campaign repeats its run with this number to check for determinism.
-    fn is_sample(&self, number: u64) -> bool;
+    fn is_sample(&self, number: u64) -> bool {
+        false
+    }
+
     /// The runner that repeats a failed run of `runner`.
-    fn repeating_failure(&self, runner: &Runner) -> Runner;
+    fn repeating_failure(&self, runner: &Runner) -> Runner {
+        runner.clone()
+    }
+
     /// `None` if the run has not failed, or has no trace.
-    fn explain(&self, runner: &Runner, failed: &RunReport) -> Option<Account>;
+    fn explain(&self, runner: &Runner, failed: &RunReport) -> Option<Account> {
+        None
+    }
+
     /// Adds to the two parts of the document that `docs/internals/events.md` describes.
     fn complete_document(
         &self,
-        outcome: &RunReport,
+        report: &RunReport,
         story: Option<&Story>,
         run: &mut Value,
         events: &mut Vec<Value>,
-    );
+    ) {
+    }
+
+    /// The name of a user's protocol, for [`Plan::read`].
+    fn protocol_name(&self) -> Option<&'static str> {
+        None
+    }
+
+    /// The scenarios that can be run by name. The first replays a seed if none is named.
+    fn scenarios(&self) -> Vec<Scenario> {
+        Vec::new()
+    }
+
+    /// Whether it can run a plan that names this scenario.
+    fn runs_plans_of(&self, scenario: &str) -> bool {
+        self.scenarios().iter().any(|known| known.name == scenario)
+    }
+
+    /// The plan of `seed`, which has at least one step. With `unbounded`, any number of disks may go
+    /// bad, and only safety is tested.
+    fn plan_of_seed(
+        &self,
+        scenario: &str,
+        seed: u64,
+        unbounded: bool,
+    ) -> Result<Plan, UnknownScenario> {
+        Err(UnknownScenario {
+            name: scenario.to_owned(),
+            known: "none".to_owned(),
+        })
+    }
+
+    /// What the plans of this scenario may contain, if it is a search.
+    fn vocabulary(&self, scenario: &str, unbounded: bool) -> Option<Vocabulary> {
+        None
+    }
+
+    fn seeded_bugs(&self) -> &'static [MutantInfo] {
+        &[]
+    }
 }
 
 /// The numbers of further runs that a failure gets. They are counts and not times, so that a report
@@ -90,23 +154,3 @@ const OF_PROTOCOLS: Budgets = Budgets {
     timings: 8,
     strategies: Strategies::All,
 };
-
-/// This many runs at the start of a campaign of a user's protocol are repeated.
-const REPEATED_RUNS: u64 = 2;
-
-impl Subject {
-    pub fn budgets(&self) -> &'static Budgets {
-        match self {
-            Subject::Protocol(_) => &OF_PROTOCOLS,
-            Subject::External(subject) => subject.budgets(),
-        }
-    }
-
-    /// Whether a campaign repeats its run with this number to check for determinism.
-    pub fn is_sample(&self, number: u64) -> bool {
-        match self {
-            Subject::Protocol(protocol) => protocol.is_foreign && number < REPEATED_RUNS,
-            Subject::External(subject) => subject.is_sample(number),
-        }
-    }
-}

@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use afterimage_disk::__private::without_real_changes;
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use crate::execute::abort;
 use crate::execute::ambient::Ambient;
@@ -46,6 +46,11 @@ struct Calls {
 /// The run on this thread is not hung as long as `position` keeps changing.
 pub fn report_progress(position: u64) {
     CALLS.with_borrow(|calls| calls.progress.store(position, Ordering::Relaxed));
+}
+
+/// What the run on this thread has last passed to [`report_progress`].
+pub fn reported_progress() -> u64 {
+    CALLS.with_borrow(|calls| calls.progress.load(Ordering::Relaxed))
 }
 
 /// What becomes of a run's changes of real files.
@@ -320,16 +325,6 @@ mod tests {
                 CALLS.with_borrow(|calls| watcher.tick(calls, CALL_MAX).is_some())
             };
             assert_eq!((1..20_000).find(is_given_up), Some(given_up_at));
-        }
-    }
-
-    #[test]
-    fn clusters_and_stores_report_their_progress() {
-        for text in ["raft-3\ncluster duration_ms=600", "store\ns1 sync"] {
-            report_progress(0);
-            let plan = format!("plan 4\nscenario {text}").parse().unwrap();
-            crate::execute::Runner::new(None).run_here(&plan, &RunOptions::default());
-            assert!(CALLS.with_borrow(|calls| calls.progress.load(Ordering::Relaxed)) > 0);
         }
     }
 

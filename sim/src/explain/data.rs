@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use afterimage_disk::__private::{Effect, FateRow};
-use afterimage_engine::node::Reply;
-use afterimage_engine::{EntryId, Event, Index, Term, Why};
+use afterimage_host::{EntryId, Event, Index, Reply, Term, Why};
 use serde_json::{Value, json};
 
 use super::fate::Fate;

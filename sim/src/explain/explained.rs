@@ -22,7 +22,7 @@ pub struct Explained {
     pub replay: String,
     /// `None` if the run did not fail.
     account: Option<Account>,
-    pub(crate) hint: Option<&'static str>,
+    pub hint: Option<&'static str>,
     runner: Runner,
 }
 
@@ -31,9 +31,10 @@ impl Runner {
     pub fn explain(&self, plan: &Plan, replay: String) -> Explained {
         let options = self.options().traced(Detail::Story);
         // Even after a signal, a failure that was found is worth one more run, unless that takes long.
-        let finishing = match self.external() {
-            Some(_) => self.clone(),
-            None => self.clone().until(|| false),
+        let finishing = if self.subject.is_external() {
+            self.clone()
+        } else {
+            self.clone().until(|| false)
         };
         let mut report = finishing.run_bounded(plan, options, |_| {});
         if report.violation.is_some() {
@@ -59,9 +60,10 @@ impl Runner {
 
     /// `report` must include the trace.
     pub fn explain_report(&self, report: RunReport, replay: String) -> Explained {
-        let (account, hint) = match self.external() {
-            Some(subject) => (subject.explain(self, &report), None),
-            None => self.account_of(&report).unzip(),
+        let (account, hint) = if self.subject.is_external() {
+            (self.subject.explain(self, &report), None)
+        } else {
+            self.account_of(&report).unzip()
         };
         Explained {
             report,
@@ -206,9 +208,10 @@ impl Explained {
         let nothing = Default::default();
         let walkthrough = self.report.walkthrough.as_ref().unwrap_or(&nothing);
         let story = self.account.as_ref().map(|account| &account.story);
-        let passing_run = match (story, self.runner.external()) {
-            (Some(_), None) => PassingRun::nearest_by(&self.runner, &self.report, mutant),
-            _ => None,
+        let passing_run = if story.is_some() && !self.runner.subject.is_external() {
+            PassingRun::nearest_by(&self.runner, &self.report, mutant)
+        } else {
+            None
         };
         let planted = mutant.map(|mutant| mutant.name);
         let mut document = walkthrough.document(
@@ -218,10 +221,13 @@ impl Explained {
             &self.replay,
             planted,
         );
-        if let Some(subject) = self.runner.external()
-            && let Value::Array(mut events) = document["events"].take()
-        {
-            subject.complete_document(&self.report, story, &mut document["run"], &mut events);
+        if let Value::Array(mut events) = document["events"].take() {
+            self.runner.subject.complete_document(
+                &self.report,
+                story,
+                &mut document["run"],
+                &mut events,
+            );
             document["events"] = Value::Array(events);
         }
         document

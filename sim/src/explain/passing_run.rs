@@ -86,7 +86,7 @@ impl PassingRun {
     }
 
     /// The JSON form. `t`: time, `n`: node, `x`: text, `i`: index of an event.
-    pub(super) fn data(&self) -> Value {
+    pub fn data(&self) -> Value {
         let passing = self.instead.iter().map(|event| {
             let node = event.record.node.map(|id| id.0);
             json!({"t": event.record.time_us, "n": node, "x": event.text})

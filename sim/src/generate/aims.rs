@@ -13,14 +13,14 @@ use crate::model::plan::StoreOp;
 use crate::rng::SimRng;
 
 /// Matches operations by kind (`None`: any) and file name. One of the next `nth_max` is hit.
-pub(super) struct Aim {
-    pub(super) kind: Option<OpKind>,
+pub struct Aim {
+    pub kind: Option<OpKind>,
     name: &'static str,
     nth_max: u64,
 }
 
 impl Aim {
-    pub(super) fn pattern(&self) -> Pattern {
+    pub fn pattern(&self) -> Pattern {
         Pattern {
             kind: self.kind,
             name: self.name.to_string(),
@@ -28,11 +28,11 @@ impl Aim {
     }
 
     /// Draws which of the matching operations is hit.
-    pub(super) fn nth(&self, rng: &mut SimRng) -> u64 {
+    pub fn nth(&self, rng: &mut SimRng) -> u64 {
         rng.between(1, self.nth_max)
     }
 
-    pub(super) fn failure(&self, nth: u64, fault: FaultKind) -> FailTrigger {
+    pub fn failure(&self, nth: u64, fault: FaultKind) -> FailTrigger {
         FailTrigger {
             pattern: self.pattern(),
             nth,
@@ -41,7 +41,7 @@ impl Aim {
     }
 }
 
-pub(super) const fn aim(kind: OpKind, name: &'static str, nth_max: u64) -> Aim {
+pub const fn aim(kind: OpKind, name: &'static str, nth_max: u64) -> Aim {
     Aim {
         kind: Some(kind),
         name,
@@ -57,7 +57,7 @@ const fn any_op(nth_max: u64) -> Aim {
     }
 }
 
-pub(super) const ANY_OP: Aim = any_op(60);
+pub const ANY_OP: Aim = any_op(60);
 
 /// An operation on one kind of file, drawn from those that the members have used. Rare ones are hit
 /// as often as frequent ones.
@@ -83,7 +83,7 @@ pub(super) const WORK: &[Aim] = &[
 pub(super) const RARE: &[Aim] = &[on_drawn_file(None, 1)];
 
 /// Where power cuts land while a member opens its files.
-pub(super) const OPENING: &[Aim] = &[any_op(12), on_drawn_file(None, 3), on_drawn_file(None, 1)];
+pub const OPENING: &[Aim] = &[any_op(12), on_drawn_file(None, 3), on_drawn_file(None, 1)];
 
 /// Syncs that fail.
 pub(super) const SYNCS: &[Aim] = &[
@@ -111,7 +111,7 @@ pub(super) const FAILURES: &[(Aim, FaultKind)] = &[
 ];
 
 /// How an operation of a single store may fail.
-pub(super) const STORE_FAULTS: &[FaultKind] = &[
+pub const STORE_FAULTS: &[FaultKind] = &[
     FaultKind::Eio,
     FaultKind::EioDone,
     FaultKind::Enospc,
@@ -121,7 +121,7 @@ pub(super) const STORE_FAULTS: &[FaultKind] = &[
 // For plans with one store: the file operations that each kind of step performs.
 
 /// Most recoveries have about 10 operations.
-pub(super) const RECOVERY: &[Aim] = &[
+pub const RECOVERY: &[Aim] = &[
     any_op(12),
     aim(OpKind::Write, "segment-*", 2),
     aim(OpKind::Rename, "log-*", 1),
@@ -130,7 +130,7 @@ pub(super) const RECOVERY: &[Aim] = &[
     aim(OpKind::Write, "hardstate", 1),
 ];
 
-pub(super) const CREATION: &[Aim] = &[any_op(16)];
+pub const CREATION: &[Aim] = &[any_op(16)];
 /// An append goes after the last record, or into a new segment.
 const APPEND: &[Aim] = &[
     aim(OpKind::Write, "*", 1),
@@ -163,7 +163,7 @@ const CLEAN: &[Aim] = &[
     any_op(4),
 ];
 /// Operations that a step may need besides its own.
-pub(super) const INCIDENTAL: &[Aim] = &[
+pub const INCIDENTAL: &[Aim] = &[
     aim(OpKind::Open, "*", 2),
     aim(OpKind::Open, "*", 8),
     aim(OpKind::Read, "*", 2),
@@ -178,7 +178,7 @@ pub(super) const INCIDENTAL: &[Aim] = &[
 const OTHER: &[Aim] = &[any_op(3)];
 
 /// Where faults land in a step of a plan for one store.
-pub(super) fn aims_in(op: &StoreOp) -> &'static [Aim] {
+pub fn aims_in(op: &StoreOp) -> &'static [Aim] {
     match op {
         StoreOp::Append { .. } | StoreOp::Truncate { .. } => APPEND,
         StoreOp::Sync => SYNC,

@@ -6,7 +6,7 @@
 //! for a recovery. `RARE` hits the next operation of a random kind, however rare that kind is.
 //! `during` delays a cut until a moment such as a recovery.
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::aims::{ANY_OP, Aim, OPENING, RARE, WORK};
 use super::generator::FaultGenerator;
@@ -26,7 +26,7 @@ impl FaultGenerator {
         self.crash(at_ms, target, aims, None, down_ms);
     }
 
-    pub(super) fn kill(&mut self, at_ms: u64) {
+    pub fn kill(&mut self, at_ms: u64) {
         let target = self.target();
         let down_ms = self.down_ms();
         self.push(at_ms, Action::Kill { target, down_ms });
@@ -53,7 +53,7 @@ impl FaultGenerator {
     }
 
     /// Cuts the power of all machines, at one moment or each within its next few operations.
-    pub(super) fn power_loss(&mut self, at_ms: u64) {
+    pub fn power_loss(&mut self, at_ms: u64) {
         let at_once = self.rng.chance(ratio(1, 2));
         for n in 1..=self.machines {
             let target = Target::Node(NodeId(n));
@@ -127,11 +127,11 @@ impl FaultGenerator {
     }
 
     /// A power cut that waits for no file operation.
-    pub(super) fn cut_power(&mut self, at_ms: u64, target: Target, down_ms: u64) {
+    pub fn cut_power(&mut self, at_ms: u64, target: Target, down_ms: u64) {
         self.push_crash(at_ms, target, &ANY_OP, AT_ONCE, None, down_ms);
     }
 
-    pub(super) fn crash(
+    pub fn crash(
         &mut self,
         at_ms: u64,
         target: Target,
@@ -144,7 +144,7 @@ impl FaultGenerator {
         self.push_crash(at_ms, target, aim, trigger, during, down_ms);
     }
 
-    pub(super) fn point(&mut self) -> CrashPoint {
+    pub fn point(&mut self) -> CrashPoint {
         *self.rng.pick(&CrashPoint::ALL)
     }
 

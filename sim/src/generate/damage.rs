@@ -20,7 +20,7 @@ const FILES: [&str; 8] = [
 
 impl FaultGenerator {
     /// Any damage or loss. Returns about how long it takes until the member meets it.
-    pub(super) fn harm(&mut self, at_ms: u64, target: Target) -> u64 {
+    pub fn harm(&mut self, at_ms: u64, target: Target) -> u64 {
         let file = *self.rng.pick(&FILES);
         let loss = match self.rng.below(12) {
             0 | 1 => Loss::Wipe,
@@ -60,7 +60,7 @@ impl FaultGenerator {
         down_ms
     }
 
-    pub(super) fn lose_data(&mut self, at_ms: u64, target: Target, loss: Loss) -> u64 {
+    pub fn lose_data(&mut self, at_ms: u64, target: Target, loss: Loss) -> u64 {
         let down_ms = self.rng.between(10, 300);
         self.push(at_ms, loss.action(target, down_ms));
         down_ms

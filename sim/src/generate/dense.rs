@@ -1,128 +1,97 @@
 //! Generates short plans in which the faults follow each other closely, under a light load. Half of
 //! them come straight after an event of the protocol, and most of those hit the member that had it.
 //!
-//! The scenario `dense` runs these plans as they are drawn. A search also continues them.
+//! A search also continues such plans.
 
-use afterimage_engine::NodeId;
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use afterimage_host::NodeId;
 
 use super::dense_striker::DenseStriker;
 use super::generator::{FaultGenerator, Focus};
-use super::openings::{OPENINGS, Opening, SEQUELS, two_histories};
-use super::protocol::{add_lasting_faults, generate_with, keep_chosen_rates};
-use super::settings::{draw_disk, draw_net, draw_node, draw_sometimes};
+use super::settings::{draw_disk, draw_net, draw_sometimes};
 use super::strikes::{self, DenseStrike, Striker};
-use super::{Fault, aftermath, ratio, rivals};
+use super::{Fault, ratio};
 use crate::disk::Profile;
-use crate::model::plan::{Cluster, Disk, Heal, MessageKind, Milestone, Net, NodeSetup, Workload};
+use crate::model::plan::{Cluster, Disk, Heal, MessageKind, Milestone, Net, Workload};
 use crate::model::{Action, Plan, Step, Target};
 use crate::rng::SimRng;
 
-pub(crate) const DENSE: &str = "dense";
+/// The part of a [`Vocabulary`] that depends on the members.
+#[allow(unused_variables, reason = "the names document the arguments")]
+pub trait Dialect: Debug + Send + Sync {
+    /// The scenario that its plans name.
+    fn scenario(&self) -> String;
 
-/// Of a protocol's seeds, one in this many has a plan of the usual, long kind. It is odd, because
-/// those plans choose their faults by the low bits of the seed.
-const USUAL_EVERY: u64 = 15;
-/// With an availability check, so has one in this many. Those seeds are odd, and so get lasting faults.
-const LASTING_EVERY: u64 = 8;
+    /// For [`Plan::read`].
+    fn protocol_name(&self) -> Option<&'static str> {
+        None
+    }
 
-const ENGINE_MESSAGES: [&str; 16] = [
-    "pre-vote",
-    "pre-vote-reply",
-    "vote",
-    "vote",
-    "vote-reply",
-    "vote-reply",
-    "append",
-    "append",
-    "append-accepted",
-    "append-accepted",
-    "append-rejected",
-    "heartbeat",
-    "heartbeat-reply",
-    "snapshot",
-    "snapshot-wanted",
-    "timeout-now",
-];
+    /// See [`Vocabulary::options`].
+    fn options(&self) -> Vec<String> {
+        Vec::new()
+    }
 
-/// The first three are those that every protocol has.
-const MILESTONES: [Milestone; 12] = [
-    Milestone::Leads,
-    Milestone::Leads,
-    Milestone::Up,
-    Milestone::Leads,
-    Milestone::Votes,
-    Milestone::Truncates,
-    Milestone::Commits,
-    Milestone::Appends,
-    Milestone::Durable,
-    Milestone::Saves,
-    Milestone::Installs,
-    Milestone::Purges,
-];
+    /// A new plan of a search.
+    fn draw(&self, vocabulary: &Vocabulary, seed: u64) -> Plan;
+
+    /// A plan in which the members probably commit two histories, if they must cope with that.
+    fn draw_fork(&self, vocabulary: &Vocabulary, seed: u64) -> Option<Plan> {
+        None
+    }
+
+    /// Like [`Vocabulary::extend`], after `node` has taken a defensive branch.
+    fn follow_up(
+        &self,
+        vocabulary: &Vocabulary,
+        plan: &mut Plan,
+        rng: SimRng,
+        at_ms: u64,
+        node: NodeId,
+    ) {
+        vocabulary.extend(plan, rng, at_ms, Some(node), /* faults */ 1);
+    }
+
+    /// Plans that are known to reach a rare situation. They may be made of the regression tests.
+    fn starts(&self, regressions: &mut dyn Iterator<Item = Plan>) -> Vec<Plan> {
+        Vec::new()
+    }
+
+    /// Takes the faults out of a plan that the members need not survive.
+    fn restrict(&self, plan: &mut Plan) {}
+
+    /// The strikes from which a plan takes some. One that is listed several times is drawn more often.
+    fn strikes(&self, rng: &mut SimRng, cluster: &Cluster) -> Vec<DenseStrike>;
+
+    /// What a step can wait for, besides messages.
+    fn milestones(&self) -> &'static [Milestone];
+
+    /// Whether a plan without a kill gets one at its end, because all its other faults may miss.
+    fn needs_a_kill(&self) -> bool;
+}
 
 /// What the plans of one scenario may contain.
 #[derive(Debug, Clone)]
-pub(crate) struct Vocabulary {
-    /// `None`: the engine.
-    protocol: Option<Protocol>,
-    is_unbounded: bool,
+pub struct Vocabulary {
+    pub(crate) dialect: Arc<dyn Dialect>,
+    pub is_unbounded: bool,
     pub profile: Profile,
-    /// Those that steps can name. A search learns the ones of a user's protocol.
+    /// Those that steps can name. A search learns further ones from its runs.
     pub messages: Vec<MessageKind>,
-}
-
-#[derive(Debug, Clone)]
-struct Protocol {
-    name: &'static str,
-    has_leader: bool,
-    members: u32,
-    faults: Vec<Fault>,
-    deadline_ms: Option<u64>,
-}
-
-impl Protocol {
-    fn has_long_plan(&self, seed: u64) -> bool {
-        seed % USUAL_EVERY == 1 || (self.deadline_ms.is_some() && seed % LASTING_EVERY == 1)
-    }
 }
 
 impl Vocabulary {
     pub const UNBOUNDED: &str = "unbounded";
 
-    pub fn of_engine(is_unbounded: bool) -> Self {
+    pub fn new(dialect: impl Dialect + 'static) -> Self {
         Vocabulary {
-            protocol: None,
-            is_unbounded,
+            dialect: Arc::new(dialect),
+            is_unbounded: false,
             profile: Profile::default(),
-            messages: ENGINE_MESSAGES.map(MessageKind::new).into(),
-        }
-    }
-
-    /// `deadline_ms`: that of the availability check, if there is one.
-    pub fn of_protocol(
-        (name, has_leader): (&'static str, bool),
-        members: u32,
-        faults: &[Fault],
-        deadline_ms: Option<u64>,
-    ) -> Self {
-        let faults = faults.to_vec();
-        Vocabulary {
-            protocol: Some(Protocol {
-                name,
-                has_leader,
-                members,
-                faults,
-                deadline_ms,
-            }),
             messages: Vec::new(),
-            ..Vocabulary::of_engine(false)
         }
-    }
-
-    /// The scenario that its plans name.
-    pub fn scenario(&self) -> String {
-        let of_protocol = |it: &Protocol| format!("{}-{}", it.name, it.members);
-        self.protocol.as_ref().map_or(DENSE.to_owned(), of_protocol)
     }
 
     /// A word for each way in which its plans differ from the plainest ones. Corpora store these words.
@@ -131,34 +100,21 @@ impl Vocabulary {
         if self.profile != Profile::default() {
             words.push(format!("profile={}", self.profile));
         }
-        if let Some(Protocol {
-            faults,
-            deadline_ms,
-            ..
-        }) = &self.protocol
-        {
-            // The format of a corpus implies the other kinds, and names these two.
-            let is_implied = |fault: &&Fault| !matches!(fault, Fault::Pause | Fault::ClockJump);
-            let implied = Fault::DEFAULT.iter().filter(is_implied);
-            let removed = implied.filter(|it| !faults.contains(it));
-            words.extend(removed.map(|fault| format!("without={fault:?}")));
-            let added = faults.iter().filter(|it| !is_implied(it));
-            words.extend(added.map(|fault| format!("with={fault:?}")));
-            words.extend(deadline_ms.map(|_| "available".to_owned()));
-        }
+        words.extend(self.dialect.options());
         words
     }
 
-    pub fn draw(&self, seed: u64) -> Plan {
-        if let Some(it) = self.protocol.as_ref().filter(|it| it.has_long_plan(seed)) {
-            let mut plan = generate_with(it.name, it.has_leader, it.members, seed, &it.faults);
-            if let Some(deadline_ms) = it.deadline_ms {
-                add_lasting_faults(&mut plan, &it.faults, deadline_ms);
-            }
-            return self.adapt(plan);
-        }
+    /// A short plan, which is not [adapted](Vocabulary::adapt) yet. `draw_size` gives the numbers of
+    /// members and of spares.
+    pub fn draw_dense(
+        &self,
+        seed: u64,
+        heal: Heal,
+        draw_size: impl FnOnce(&mut SimRng) -> (u32, u32),
+    ) -> Plan {
         let mut rng = SimRng::new(seed, "dense");
-        let mut plan = self.draw_settings(seed, &mut rng);
+        let size = draw_size(&mut rng);
+        let mut plan = self.draw_settings(seed, &mut rng, size, heal);
         // A kill always has an effect, so the run tests something.
         let kill = Action::Kill {
             target: Target::Node(NodeId(rng.between(1, plan.cluster.nodes.into()))),
@@ -172,68 +128,10 @@ impl Vocabulary {
         });
         let (at_ms, faults) = (at_ms + rng.below(100), rng.between(6, 14));
         self.extend(&mut plan, rng, at_ms, None, faults);
-        let node = match self.protocol {
-            Some(_) => NodeSetup::default(),
-            None => NodeSetup {
-                backlog_max: *SimRng::new(seed, "dense/node").pick(&[8192, 8192, 16, 2]),
-                apply_us: draw_sometimes(seed, "dense/apply", &[100, 1000]),
-                zeros: seed.is_multiple_of(4),
-                ..draw_node(seed)
-            },
-        };
-        self.adapt(Plan { node, ..plan })
-    }
-
-    /// Adds lagging threads and rare openings to a plan of `dense`.
-    pub fn draw_for_search(&self, seed: u64) -> Plan {
-        let (mut plan, mut rng) = (self.draw(seed), SimRng::new(seed, "dense/search"));
-        if let Some(it) = &self.protocol {
-            let fits = rivals::fit(it.members, it.has_leader, &it.faults);
-            if fits && !it.has_long_plan(seed) && rng.chance(ratio(1, 2)) {
-                rivals::draw_short(&mut plan, it.has_leader, &it.faults);
-            }
-            return plan;
-        }
-        plan.node.lag_us_max = *rng.pick(&[0, 0, 30_000, 200_000]);
-        plan.node.read_us_max = draw_sometimes(seed, "dense/reads", &[50_000, 600_000]);
-        // With the defaults, no run writes enough to reach these bounds.
-        if rng.chance(ratio(1, 4)) {
-            plan.node.snapshot_bytes = *rng.pick(&[1024, 4096]);
-            plan.node.limits.aside_bytes_max = Some(*rng.pick(&[0, 2048]));
-        }
-        plan.node.server_calls = rng.chance(ratio(1, 2));
-        if plan.cluster.nodes >= 3 && rng.chance(ratio(2, 3)) {
-            self.begin_with_one_of(&OPENINGS, &mut plan, rng);
-        }
         plan
     }
 
-    /// A plan in which the engine's members probably commit two histories. `None` for a user's protocol.
-    pub fn draw_fork(&self, seed: u64) -> Option<Plan> {
-        let mut plan = self.protocol.is_none().then(|| self.draw(seed))?;
-        plan.cluster.nodes = plan.cluster.nodes.max(3);
-        plan.cluster.heal = Heal::All;
-        let rng = SimRng::new(seed, "dense/fork");
-        self.begin_with_one_of(&[two_histories], &mut plan, rng);
-        Some(plan)
-    }
-
-    /// Replaces the plan's steps.
-    pub(super) fn begin_with_one_of(&self, openings: &[Opening], plan: &mut Plan, rng: SimRng) {
-        let mut striker = self.striker(rng, &plan.cluster);
-        // As in any dense plan, the first step is sure to have an effect.
-        let (target, down_ms) = (Target::Node(NodeId(1)), 0);
-        striker.generator.push(20, Action::Kill { target, down_ms });
-        let at_ms = striker.timeout_ms;
-        striker.wait(at_ms, Target::Any, Milestone::Commits);
-        let at_ms = at_ms + striker.gap_ms();
-        let at_ms = (*striker.rng().pick(openings))(&mut striker, plan, at_ms);
-        plan.steps.clear();
-        let faults = striker.rng().between(1, 4);
-        self.strike(plan, striker, at_ms, Some(Target::Any), faults);
-    }
-
-    fn striker(&self, rng: SimRng, cluster: &Cluster) -> DenseStriker {
+    pub fn striker(&self, rng: SimRng, cluster: &Cluster) -> DenseStriker {
         DenseStriker {
             generator: FaultGenerator::new(rng, cluster, Focus::None),
             timeout_ms: timeout_ms(cluster),
@@ -248,41 +146,18 @@ impl Vocabulary {
         if self.is_unbounded {
             plan.cluster.heal = Heal::Nobody;
         }
-        if let Some(protocol) = &self.protocol {
-            keep_chosen_rates(&mut plan, &protocol.faults);
-        }
-        plan.steps.retain(|step| self.allows(&step.action));
+        self.dialect.restrict(&mut plan);
         plan
     }
 
-    fn allows(&self, action: &Action) -> bool {
-        let is_fault = !matches!(
-            action,
-            Action::Await { .. } | Action::Mend { .. } | Action::Heal
-        );
-        let is_chosen = |it: &Protocol| Fault::of(action).is_some_and(|of| it.faults.contains(&of));
-        !is_fault || self.protocol.as_ref().is_none_or(is_chosen)
-    }
-
     /// Small and quick, so that a few entries fill a segment and a snapshot has several pieces.
-    fn draw_settings(&self, seed: u64, rng: &mut SimRng) -> Plan {
-        let (nodes, spares) = match &self.protocol {
-            Some(protocol) => (protocol.members, 0),
-            None => *rng.pick(&[
-                (3, 0),
-                (3, 0),
-                (3, 0),
-                (3, 0),
-                (3, 1),
-                (3, 1),
-                (3, 2),
-                (2, 1),
-                (1, 2),
-                (4, 1),
-                (5, 0),
-                (5, 0),
-            ]),
-        };
+    fn draw_settings(
+        &self,
+        seed: u64,
+        rng: &mut SimRng,
+        (nodes, spares): (u32, u32),
+        heal: Heal,
+    ) -> Plan {
         let cluster = Cluster {
             nodes,
             spares,
@@ -298,17 +173,12 @@ impl Vocabulary {
             trailing_entries: draw_sometimes(seed, "dense/trail", &[1, 5, 20]),
             commit_hint_every: draw_sometimes(seed, "dense/commit-hint", &[1, 5]),
             reserve_bytes: draw_sometimes(seed, "dense/reserve", &[1 << 15]),
-            // Not every protocol promises to go on with a bare majority.
-            heal: if self.protocol.is_none() && seed.is_multiple_of(3) {
-                Heal::Core
-            } else {
-                Heal::All
-            },
+            heal,
             ..Cluster::default()
         };
         let (net, disk) = (draw_net(rng), draw_disk(seed, rng));
         Plan {
-            scenario: self.scenario(),
+            scenario: self.dialect.scenario(),
             seed,
             cluster,
             net: Net {
@@ -347,23 +217,7 @@ impl Vocabulary {
         self.strike(plan, striker, at_ms, focus.map(Target::Node), faults);
     }
 
-    /// Like [`Vocabulary::extend`], after `node` has taken a defensive branch of the engine: the member
-    /// goes through its [`aftermath`], or the cluster through a second rare situation.
-    pub fn follow_up(&self, plan: &mut Plan, rng: SimRng, at_ms: u64, node: NodeId) {
-        let mut striker = self.striker(rng, &plan.cluster);
-        let (at_ms, focus) = if plan.cluster.nodes >= 3 && striker.rng().chance(ratio(1, 3)) {
-            let sequel: Opening = *striker.rng().pick(&SEQUELS);
-            // With other settings, the run would not get to the branch.
-            (sequel(&mut striker, &mut plan.clone(), at_ms), Target::Any)
-        } else {
-            let end_ms = aftermath::draw(&mut striker, node, at_ms);
-            (end_ms, Target::Node(node))
-        };
-        let faults = striker.rng().below(2);
-        self.strike(plan, striker, at_ms, Some(focus), faults);
-    }
-
-    fn strike(
+    pub fn strike(
         &self,
         plan: &mut Plan,
         mut striker: DenseStriker,
@@ -372,7 +226,10 @@ impl Vocabulary {
         faults: u64,
     ) {
         let timeout_ms = striker.timeout_ms;
-        let kinds = self.draw_strikes(&mut striker.generator.rng, &plan.cluster);
+        // Each plan has only some kinds of faults (swarm testing).
+        let mut kinds = self.dialect.strikes(striker.rng(), &plan.cluster);
+        striker.rng().shuffle(&mut kinds);
+        kinds.truncate(striker.rng().between(3, 16) as usize);
         let mut last = focus;
         for _ in 0..faults {
             let generator = &mut striker.generator;
@@ -398,7 +255,7 @@ impl Vocabulary {
             .between(timeout_ms / 2, 4 * timeout_ms);
         // A protocol may be in a rare state before its plan's first kill, and all else may miss.
         let is_kill = |step: &Step| matches!(step.action, Action::Kill { .. });
-        if self.protocol.is_some() && !plan.steps.iter().any(is_kill) {
+        if self.dialect.needs_a_kill() && !plan.steps.iter().any(is_kill) {
             let (target, down_ms) = (striker.generator.any_machine(), 0);
             striker
                 .generator
@@ -414,39 +271,8 @@ impl Vocabulary {
         end_with(plan, striker.generator.planned, at_ms + rest_ms);
     }
 
-    /// Each plan has only some kinds of faults (swarm testing).
-    fn draw_strikes(&self, rng: &mut SimRng, cluster: &Cluster) -> Vec<DenseStrike> {
-        let mut all = Vec::new();
-        for (fault, strike) in strikes::OF_ANY_PROTOCOL {
-            let needs_two = matches!(fault, Fault::Partition | Fault::Messages);
-            let is_chosen = self
-                .protocol
-                .as_ref()
-                .is_none_or(|it| it.faults.contains(fault));
-            if is_chosen && (cluster.nodes + cluster.spares > 1 || !needs_two) {
-                all.push(*strike);
-            }
-        }
-        if self.protocol.is_none() {
-            all.extend(strikes::OF_THE_ENGINE);
-            if cluster.spares > 0 {
-                all.extend([strikes::CHANGE; 6]);
-            }
-            if rng.chance(ratio(1, 6)) {
-                all.extend([strikes::DAMAGE; 3]);
-            }
-        }
-        rng.shuffle(&mut all);
-        all.truncate(rng.between(3, 16) as usize);
-        all
-    }
-
     fn draw_wait(&self, rng: &mut SimRng, last: Option<Target>, timeout_ms: u64) -> Action {
-        let milestones = &MILESTONES[..if self.protocol.is_some() {
-            3
-        } else {
-            MILESTONES.len()
-        }];
+        let milestones = self.dialect.milestones();
         let until = match rng.below(4) {
             0 if !self.messages.is_empty() => Milestone::Sends(*rng.pick(&self.messages)),
             1 if !self.messages.is_empty() => Milestone::Receives(*rng.pick(&self.messages)),
@@ -461,6 +287,16 @@ impl Vocabulary {
             within_ms: rng.between(timeout_ms, 4 * timeout_ms),
         }
     }
+}
+
+/// The strikes that any protocol can get, of the chosen kinds.
+pub fn common_strikes(cluster: &Cluster, chosen: &[Fault]) -> Vec<DenseStrike> {
+    let has_links = cluster.nodes + cluster.spares > 1;
+    let fits = |fault: &Fault| has_links || !matches!(fault, Fault::Partition | Fault::Messages);
+    let all = strikes::OF_ANY_PROTOCOL.iter();
+    all.filter(|(fault, _)| chosen.contains(fault) && fits(fault))
+        .map(|(_, strike)| *strike)
+        .collect()
 }
 
 /// The shortest election timeout.
@@ -490,30 +326,4 @@ fn end_with(plan: &mut Plan, mut planned: Vec<(u64, Action)>, end_ms: u64) {
         _ => 0,
     });
     plan.cluster.duration_ms = end_ms + waits.sum::<u64>() + 1;
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn one_new_plan_in_eight_outlasts_the_deadline_of_an_availability_check() {
-        let (faults, deadline_ms) = ([Fault::Kill, Fault::Partition], 100_000);
-        let vocabulary = Vocabulary::of_protocol(("p", true), 3, &faults, Some(deadline_ms));
-        let plans = (0..240).map(|seed| vocabulary.draw_for_search(seed));
-        let lasting = plans.filter(|plan| plan.cluster.duration_ms > deadline_ms);
-        assert!(lasting.count() >= 30);
-    }
-
-    #[test]
-    fn a_plan_that_goes_on_from_before_its_first_step_still_has_a_kill() {
-        let vocabulary =
-            Vocabulary::of_protocol(("p", true), 3, &[Fault::Kill, Fault::IoError], None);
-        for seed in 0..20 {
-            let mut plan = vocabulary.draw(seed);
-            plan.steps.clear();
-            vocabulary.extend(&mut plan, SimRng::new(seed, "test"), 5, None, 1);
-            assert!(plan.to_string().contains(" kill n"), "{plan}");
-        }
-    }
 }

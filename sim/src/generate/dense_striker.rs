@@ -1,12 +1,12 @@
 //! Chooses the sizes of a dense plan's strikes. Each lasts for a few election timeouts at most, so that
 //! it overlaps with the next ones.
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::generator::FaultGenerator;
 use super::ratio;
 use super::strikes::{DenseStrike, Striker};
-use crate::model::plan::{Ask, Handling, MessageKind};
+use crate::model::plan::{Ask, Handling, MessageKind, Milestone};
 use crate::model::{Action, Side, Target};
 use crate::rng::SimRng;
 
@@ -15,9 +15,9 @@ const LASTING_TIMEOUTS: u64 = 40;
 
 /// A fault that ends on an event.
 #[derive(Clone, Copy)]
-pub(super) struct Begun(u32);
+pub struct Begun(u32);
 
-pub(super) struct DenseStriker {
+pub struct DenseStriker {
     pub generator: FaultGenerator,
     /// The shortest election timeout.
     pub timeout_ms: u64,
@@ -75,6 +75,37 @@ impl DenseStriker {
     /// The step names its fault by the place in `planned`, until the steps get their ids.
     pub fn mend(&mut self, at_ms: u64, Begun(step): Begun) {
         self.generator.push(at_ms, Action::Mend { step });
+    }
+
+    /// A time between so many election timeouts, in milliseconds.
+    pub fn timeouts(&mut self, least: u64, most: u64) -> u64 {
+        let timeout_ms = self.timeout_ms;
+        self.rng().between(least * timeout_ms, most * timeout_ms)
+    }
+
+    pub fn wait(&mut self, at_ms: u64, target: Target, until: Milestone) {
+        let (nth, within_ms) = (1, 3 * self.timeout_ms);
+        self.generator.push(
+            at_ms,
+            Action::Await {
+                target,
+                until,
+                nth,
+                within_ms,
+            },
+        );
+    }
+
+    pub fn lose_all(&mut self, at_ms: u64, from: Side, kind: MessageKind, for_ms: u64) {
+        self.generator.push(
+            at_ms,
+            Action::Lose {
+                from,
+                to: None,
+                kind,
+                for_ms,
+            },
+        );
     }
 
     pub fn ask(&mut self, ask: Ask, target: Target) {

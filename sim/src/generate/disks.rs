@@ -5,7 +5,7 @@
 //! kind. `crash` cuts the power at such an operation, `cut_power` at once. `target()` may draw a
 //! role, such as the leader. A fault of several steps takes `any_machine()`, so all hit one disk.
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::aims::{ANY_OP, FAILURES, SYNCS};
 use super::generator::FaultGenerator;
@@ -25,7 +25,7 @@ const DECAYS: [(DamageKind, &str); 4] = [
 ];
 
 impl FaultGenerator {
-    pub(super) fn failed_op(&mut self, at_ms: u64) {
+    pub fn failed_op(&mut self, at_ms: u64) {
         let (aim, fault) = self.rng.pick(FAILURES);
         let trigger = aim.failure(aim.nth(&mut self.rng), *fault);
         let target = self.target();
@@ -34,7 +34,7 @@ impl FaultGenerator {
 
     /// A node must end itself after a failed sync. The steps after that drop the cache or cut the
     /// power, to show whether the restarted node relied on data that is only in the cache.
-    pub(super) fn failed_sync(&mut self, at_ms: u64) {
+    pub fn failed_sync(&mut self, at_ms: u64) {
         let target = self.fail_a_sync(at_ms, FaultKind::Eio);
         let later_ms = at_ms + self.rng.between(10, 800);
         let down_ms = self.rng.between(20, 500);
@@ -74,7 +74,7 @@ impl FaultGenerator {
     }
 
     /// A sector goes bad. Then the power is cut, so that the node reads the damaged sector.
-    pub(super) fn decay(&mut self, at_ms: u64) {
+    pub fn decay(&mut self, at_ms: u64) {
         if self.victims.is_empty() {
             return;
         }
@@ -86,7 +86,7 @@ impl FaultGenerator {
     }
 
     /// For some time, the disk has only a few free bytes, or none.
-    pub(super) fn full(&mut self, at_ms: u64) {
+    pub fn full(&mut self, at_ms: u64) {
         let target = self.any_machine();
         let bytes = *self.rng.pick(&[0, 512, 1024, 4096, 16_384]);
         let for_ms = self.rng.between(300, 4000);
@@ -103,7 +103,7 @@ impl FaultGenerator {
         }
     }
 
-    pub(super) fn slow(&mut self, at_ms: u64) {
+    pub fn slow(&mut self, at_ms: u64) {
         let action = Action::Slow {
             target: self.target(),
             factor: self.rng.between(3, 50),

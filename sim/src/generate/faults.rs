@@ -21,13 +21,7 @@ const FIRST_FAULT_MS: u64 = 300;
 
 /// The fault steps of `seed`, sorted by time. `gap` scales the usual time between two faults of a
 /// kind. `focus` says which members most faults hit.
-pub(super) fn draw(
-    seed: u64,
-    cluster: &Cluster,
-    kinds: &[Kind],
-    gap: Ratio,
-    focus: Focus,
-) -> Vec<Step> {
+pub fn draw(seed: u64, cluster: &Cluster, kinds: &[Kind], gap: Ratio, focus: Focus) -> Vec<Step> {
     let mut planned = Vec::new();
     // A spare is a machine that joins the cluster later. The highest id in use is passed from kind
     // to kind, so that each adds different spares.
@@ -44,7 +38,7 @@ pub(super) fn draw(
 }
 
 /// The steps for these actions, sorted by time.
-pub(super) fn numbered(mut planned: Vec<(u64, Action)>, duration_ms: u64) -> Vec<Step> {
+pub fn numbered(mut planned: Vec<(u64, Action)>, duration_ms: u64) -> Vec<Step> {
     // Some faults have several steps, and the later ones may come after the end of the faults.
     planned.retain(|(at_ms, _)| *at_ms < duration_ms);
     planned.sort_by_key(|(at_ms, _)| *at_ms);
@@ -80,7 +74,7 @@ impl FaultGenerator {
 
     /// Most of these methods are in `crashes.rs`, `disks.rs`, `members.rs` and `partitions.rs`.
     /// `WORK` and `RARE` list the file operations at which a power cut may come.
-    pub(super) fn plan_fault(&mut self, kind: Kind, at_ms: u64) {
+    pub fn plan_fault(&mut self, kind: Kind, at_ms: u64) {
         match kind {
             Kind::Partition => self.partition(at_ms),
             Kind::Crash => self.single_crash(at_ms, WORK),

@@ -2,14 +2,14 @@
 //! choice of targets, and the steps so far. `faults.rs` decides when each fault comes. The methods
 //! that generate one are in `crashes.rs`, `disks.rs`, `members.rs` and `partitions.rs`.
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::ratio;
 use crate::model::plan::Cluster;
 use crate::model::{Action, Target};
 use crate::rng::SimRng;
 
-pub(super) struct FaultGenerator {
+pub struct FaultGenerator {
     /// The stream of the kind of fault that is being drawn.
     pub rng: SimRng,
     /// The number of members at the beginning.
@@ -27,7 +27,7 @@ pub(super) struct FaultGenerator {
 
 /// The members that most faults hit.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Focus {
+pub enum Focus {
     /// Sometimes the leader, sometimes a follower, sometimes any member.
     None,
     Leader,
@@ -41,7 +41,7 @@ pub(super) enum Focus {
 }
 
 impl FaultGenerator {
-    pub(super) fn new(rng: SimRng, cluster: &Cluster, focus: Focus) -> Self {
+    pub fn new(rng: SimRng, cluster: &Cluster, focus: Focus) -> Self {
         FaultGenerator {
             rng,
             nodes: u64::from(cluster.nodes),
@@ -53,12 +53,12 @@ impl FaultGenerator {
         }
     }
 
-    pub(super) fn push(&mut self, at_ms: u64, action: Action) {
+    pub fn push(&mut self, at_ms: u64, action: Action) {
         self.planned.push((at_ms, action));
     }
 
     /// How long a member stays down: usually briefly, sometimes until it is far behind.
-    pub(super) fn down_ms(&mut self) -> u64 {
+    pub fn down_ms(&mut self) -> u64 {
         if self.rng.chance(ratio(1, 6)) {
             self.rng.between(1500, 4000)
         } else {
@@ -66,7 +66,7 @@ impl FaultGenerator {
         }
     }
 
-    pub(super) fn any_machine(&mut self) -> Target {
+    pub fn any_machine(&mut self) -> Target {
         Target::Node(NodeId(self.rng.between(1, self.machines)))
     }
 
@@ -78,7 +78,7 @@ impl FaultGenerator {
     }
 
     /// A member, chosen by the focus.
-    pub(super) fn target(&mut self) -> Target {
+    pub fn target(&mut self) -> Target {
         match self.focus {
             Focus::None => match self.rng.below(5) {
                 0 | 1 => Target::Leader,

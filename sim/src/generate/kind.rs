@@ -5,7 +5,7 @@ use super::ratio;
 use crate::rng::SimRng;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub enum Kind {
     /// A group of members is cut off.
     Partition,
     /// One node's power is cut, at a chosen operation.
@@ -59,7 +59,7 @@ pub(super) enum Kind {
 
 impl Kind {
     /// Each of these is enabled in half of the seeds.
-    pub(super) const COMMON: [Kind; 14] = [
+    pub const COMMON: [Kind; 14] = [
         Kind::Partition,
         Kind::Crash,
         Kind::RecoveryCrash,
@@ -76,17 +76,17 @@ impl Kind {
         Kind::Slow,
     ];
     /// Each of these is enabled in one seed out of the given number.
-    pub(super) const RARE: [(Kind, u32); 2] = [(Kind::ReadOnly, 4), (Kind::Decay, 8)];
+    pub const RARE: [(Kind, u32); 2] = [(Kind::ReadOnly, 4), (Kind::Decay, 8)];
     /// Kinds that only the scenarios `swarm` and `storm-5` have.
-    pub(super) const EXTRA: [Kind; 4] = [Kind::RingOrBridge, Kind::Flap, Kind::Pause, Kind::Jump];
+    pub const EXTRA: [Kind; 4] = [Kind::RingOrBridge, Kind::Flap, Kind::Pause, Kind::Jump];
     /// For scenarios with spare machines that can join. Each is enabled in three seeds of four.
-    pub(super) const MEMBERSHIP: [Kind; 3] = [Kind::Membership, Kind::Handover, Kind::LostDisk];
+    pub const MEMBERSHIP: [Kind; 3] = [Kind::Membership, Kind::Handover, Kind::LostDisk];
     /// Kinds that have an effect whatever the workload does. Every seed has one of them, so that
     /// its run tests something.
     const EFFECTIVE: [Kind; 4] = [Kind::Partition, Kind::Crash, Kind::PowerLoss, Kind::Kill];
 
     /// The name of the kind's random stream.
-    pub(super) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Kind::Partition => "partition",
             Kind::Crash => "crash",
@@ -115,12 +115,12 @@ impl Kind {
     }
 
     /// The random stream from which the kind draws whether it is on.
-    pub(super) fn own_stream(self, seed: u64) -> SimRng {
+    pub fn own_stream(self, seed: u64) -> SimRng {
         SimRng::new(seed, &format!("plan/kinds/{}", self.name()))
     }
 
     /// Whether the kind makes sense with this number of members.
-    pub(super) fn fits(self, members: u32) -> bool {
+    pub fn fits(self, members: u32) -> bool {
         let needs_two = [
             Kind::Partition,
             Kind::Deposed,
@@ -134,7 +134,7 @@ impl Kind {
     }
 
     /// The range from which each seed draws the mean time between two faults of the kind.
-    pub(super) fn gap_ms(self) -> (u64, u64) {
+    pub fn gap_ms(self) -> (u64, u64) {
         match self {
             Kind::Crash | Kind::Handover => (1500, 6000),
             Kind::Partition | Kind::Kill => (2000, 8000),
@@ -152,7 +152,7 @@ impl Kind {
 
 /// The kinds that a seed has with this number of members. Those in `more` are possible in addition
 /// to the common ones.
-pub(super) fn kinds(seed: u64, members: u32, more: &[Kind]) -> Vec<Kind> {
+pub fn kinds(seed: u64, members: u32, more: &[Kind]) -> Vec<Kind> {
     let mut kinds = common_kinds(&mut SimRng::new(seed, "plan/kinds"), members);
     for (kind, one_in) in Kind::RARE {
         if kind.own_stream(seed).chance(ratio(1, one_in)) {

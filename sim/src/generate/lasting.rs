@@ -1,7 +1,7 @@
 //! Generates faults that never end by themselves. They hit a minority, so the others must go on
 //! serving: see `check/available`.
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::generator::FaultGenerator;
 use super::ratio;
@@ -14,7 +14,7 @@ const HUNG: u64 = 1_000_000;
 
 impl FaultGenerator {
     /// One fault for each of up to a minority of the members, from `at_ms` on.
-    pub(super) fn lasting_faults(&mut self, mut at_ms: u64) {
+    pub fn lasting_faults(&mut self, mut at_ms: u64) {
         let minority = (self.nodes - 1) / 2;
         for _ in 0..self.rng.between(minority.min(1), minority) {
             let action = self.lasting_fault();

@@ -4,7 +4,7 @@
 //! Some changes come with a partition that isolates the leader, to test a change that only the old
 //! leader has in its log.
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::generator::FaultGenerator;
 use super::ratio;
@@ -12,7 +12,7 @@ use crate::model::plan::Ask;
 use crate::model::{Action, Side, Target};
 
 impl FaultGenerator {
-    pub(super) fn membership(&mut self, at_ms: u64) {
+    pub fn membership(&mut self, at_ms: u64) {
         match self.rng.below(6) {
             0 | 1 => {
                 self.add_spare(at_ms);
@@ -40,7 +40,7 @@ impl FaultGenerator {
         }
     }
 
-    pub(super) fn handover(&mut self, at_ms: u64) {
+    pub fn handover(&mut self, at_ms: u64) {
         let target = match self.rng.below(4) {
             0 => self.any_machine(),
             _ => Target::Follower(self.rng.below(self.machines - 1) as u32),
@@ -101,7 +101,7 @@ impl FaultGenerator {
         self.ask(at_ms, Ask::Remove, target);
     }
 
-    pub(super) fn ask(&mut self, at_ms: u64, ask: Ask, target: Target) {
+    pub fn ask(&mut self, at_ms: u64, ask: Ask, target: Target) {
         let action = Action::Ask {
             ask,
             target,

@@ -1,14 +1,14 @@
 //! Adds random network partitions to a plan. `faults.rs` chooses the time `at_ms`, and calls the
 //! method for the kind of partition. A `Side` says which members are cut off from the rest.
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::generator::FaultGenerator;
 use super::ratio;
 use crate::model::{Action, Side};
 
 impl FaultGenerator {
-    pub(super) fn partition(&mut self, at_ms: u64) {
+    pub fn partition(&mut self, at_ms: u64) {
         let side = match self.rng.below(5) {
             0 | 1 => Side::Leader,
             2 => Side::LeaderMinority,
@@ -51,7 +51,7 @@ impl FaultGenerator {
     }
 
     /// Adds a partition that lasts without a break.
-    pub(super) fn cut_off(&mut self, at_ms: u64, side: Side, one_way: bool, for_ms: u64) {
+    pub fn cut_off(&mut self, at_ms: u64, side: Side, one_way: bool, for_ms: u64) {
         let action = Action::Partition {
             side,
             one_way,

@@ -56,7 +56,7 @@ impl Fault {
     ];
 
     /// `None` for damage to durable data, because not every protocol has checksums.
-    pub(super) fn of(action: &Action) -> Option<Fault> {
+    pub fn of(action: &Action) -> Option<Fault> {
         Some(match action {
             Action::Lose { kind, .. } if kind.is_held() => Fault::Messages,
             Action::Kill { .. } => Fault::Kill,

@@ -12,7 +12,7 @@
 //!
 //! Without a leader, the rivals are the members that serve different clients: see [`draw_leaderless`].
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::protocol::Fault;
 use super::ratio;

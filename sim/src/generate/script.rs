@@ -1,7 +1,7 @@
 //! The steps of a plan while its *episodes* are drawn. An episode is a few faults, and the waits between
 //! them. The times suit members that elect a leader within seconds.
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use crate::disk::{CrashPoint, Keep, Pattern};
 use crate::generate::fault_class::FaultClass;
@@ -29,7 +29,7 @@ pub struct Script {
     /// If set, it replaces each slowdown of a disk in this plan.
     pub hang: Option<Slowdown>,
     /// The steps whose faults of the network last until their burst ends them.
-    pub(super) open: Vec<u32>,
+    pub open: Vec<u32>,
 }
 
 #[derive(Clone, Copy)]

@@ -1,15 +1,11 @@
 //! Draws a plan's random settings (cluster, network, disk, clients) from its seed. Scenarios such
 //! as `swarm.rs` start from these, and override some.
 
-use std::ops::RangeInclusive;
-
-use afterimage_engine::__private::Knob;
-
 use super::ratio;
-use crate::model::plan::{Cluster, Disk, Limits, Net, NodeSetup, Workload};
+use crate::model::plan::{Cluster, Disk, Net, Workload};
 use crate::rng::{Ratio, SimRng};
 
-pub(super) fn draw_cluster(rng: &mut SimRng, nodes: u32) -> Cluster {
+pub fn draw_cluster(rng: &mut SimRng, nodes: u32) -> Cluster {
     Cluster {
         nodes,
         // Elections after 80 to 600 ms, heartbeats every 20 to 80 ms.
@@ -30,7 +26,7 @@ pub(super) fn draw_cluster(rng: &mut SimRng, nodes: u32) -> Cluster {
 }
 
 /// Adds the options of the store that most seeds leave off.
-pub(super) fn with_store_options(seed: u64, cluster: Cluster) -> Cluster {
+pub fn with_store_options(seed: u64, cluster: Cluster) -> Cluster {
     Cluster {
         // A few entries, or more than are written between two snapshots.
         trailing_entries: draw_sometimes(seed, "plan/trail", &[1, 20, 300]),
@@ -40,47 +36,9 @@ pub(super) fn with_store_options(seed: u64, cluster: Cluster) -> Cluster {
     }
 }
 
-/// The server's nodes. In some seeds they reach limits that the defaults leave to a large cluster.
-pub(super) fn draw_node(seed: u64) -> NodeSetup {
-    let mut rng = SimRng::new(seed, "plan/node");
-    let mut node = NodeSetup::server();
-    if rng.chance(ratio(1, 4)) {
-        node.backlog_max = 16;
-    }
-    if rng.chance(ratio(1, 8)) {
-        node.sessions_max = rng.between(1, 4) as u32;
-    }
-    node.checkpoint_every = draw_sometimes(seed, "plan/checkpoint", &[1, 10, 50]);
-    node.detached = rng.chance(ratio(1, 2));
-    if rng.chance(ratio(1, 3)) {
-        node.limits = draw_limits(seed);
-    }
-    // `Node` reads on its own thread unless its host asks for loans.
-    node.lends_reads = node.detached || rng.chance(ratio(7, 8));
-    node
-}
-
-/// Lowers about half of the limits, or all: some branches need several of them.
-pub(super) fn draw_limits(seed: u64) -> Limits {
-    let mut rng = SimRng::new(seed, "plan/limits");
-    let share = *rng.pick(&[ratio(1, 2), ratio(1, 2), ratio(1, 1)]);
-    let mut draw = |values: RangeInclusive<u32>| {
-        let (low, high) = (u64::from(*values.start()), u64::from(*values.end()));
-        // Low values are crossed more often.
-        let high = rng.between(low, high);
-        rng.chance(share).then(|| rng.between(low, high) as u32)
-    };
-    Limits {
-        knobs: Knob::ALL.map(|knob| draw(knob.small_values())),
-        open_files: draw(0..=6),
-        scrub_bytes_per_tick: draw(4096..=16_384),
-        aside_bytes_max: draw(0..=8192),
-    }
-}
-
 /// One of `values` in a third of the seeds, else 0 (off). It has a random stream of its own, named
 /// `concern`, so that it does not shift the other draws.
-pub(super) fn draw_sometimes(seed: u64, concern: &str, values: &[u64]) -> u64 {
+pub fn draw_sometimes(seed: u64, concern: &str, values: &[u64]) -> u64 {
     let mut rng = SimRng::new(seed, concern);
     if rng.chance(ratio(1, 3)) {
         *rng.pick(values)
@@ -89,7 +47,7 @@ pub(super) fn draw_sometimes(seed: u64, concern: &str, values: &[u64]) -> u64 {
     }
 }
 
-pub(super) fn draw_net(rng: &mut SimRng) -> Net {
+pub fn draw_net(rng: &mut SimRng) -> Net {
     let latency_us_min = rng.between(200, 2000);
     let latency_us_max = latency_us_min + *rng.pick(&[100, 1000, 5000, 18_000]);
     // Each of these faults is off in half of the seeds.
@@ -111,7 +69,7 @@ pub(super) fn draw_net(rng: &mut SimRng) -> Net {
     }
 }
 
-pub(super) fn draw_disk(seed: u64, rng: &mut SimRng) -> Disk {
+pub fn draw_disk(seed: u64, rng: &mut SimRng) -> Disk {
     let op_us_min = rng.between(10, 50);
     let sync_us_min = rng.between(100, 1000);
     Disk {
@@ -137,7 +95,7 @@ fn rate_or_never(rng: &mut SimRng, enabled: Ratio, denominators: &[u32]) -> Rati
     }
 }
 
-pub(super) fn draw_workload(rng: &mut SimRng) -> Workload {
+pub fn draw_workload(rng: &mut SimRng) -> Workload {
     Workload {
         clients: rng.between(1, 4) as u32,
         readers: rng.below(3) as u32,
@@ -151,6 +109,6 @@ pub(super) fn draw_workload(rng: &mut SimRng) -> Workload {
 }
 
 /// A rate of 1 to `max` in a thousand.
-pub(super) fn thousandths(rng: &mut SimRng, max: u64) -> Ratio {
+pub fn thousandths(rng: &mut SimRng, max: u64) -> Ratio {
     ratio(rng.between(1, max) as u32, 1000)
 }

@@ -3,7 +3,7 @@
 //!
 //! A strike that is listed several times is drawn more often.
 
-use afterimage_engine::{NodeId, Phase};
+use afterimage_host::{NodeId, Phase};
 
 use super::aims::{ANY_OP, FAILURES, OPENING, SYNCS, WORK};
 use super::dense_striker::DenseStriker;
@@ -16,7 +16,7 @@ use crate::model::{Action, Side, Target};
 use crate::rng::SimRng;
 
 /// A generator of strikes. It chooses their sizes, which depend on what it knows of the members' timeouts.
-pub(super) trait Striker {
+pub trait Striker {
     fn rng(&mut self) -> &mut SimRng;
     fn push(&mut self, action: Action);
     /// For how long a member that was stopped stays down.
@@ -37,7 +37,7 @@ pub(super) trait Striker {
     fn filter(&mut self, target: Target, handling: Handling);
 }
 
-pub(super) type DenseStrike = fn(&mut DenseStriker, Target);
+pub type DenseStrike = fn(&mut DenseStriker, Target);
 pub(super) type BurstStrike = fn(&mut Script, Target);
 
 pub(super) const OF_ANY_PROTOCOL: &[(Fault, DenseStrike)] = &[
@@ -66,10 +66,9 @@ pub(super) const OF_ANY_PROTOCOL: &[(Fault, DenseStrike)] = &[
     (Fault::IoError, fail),
     (Fault::IoError, fail_a_sync),
 ];
-pub(super) const OF_THE_ENGINE: [DenseStrike; 4] =
-    [transfer, crash_in_a_phase, hit_all_disks, CHANGE];
-pub(super) const CHANGE: DenseStrike = change;
-pub(super) const DAMAGE: DenseStrike = |it, target| _ = it.generator.harm(it.at_ms, target);
+pub const OF_THE_ENGINE: [DenseStrike; 4] = [transfer, crash_in_a_phase, hit_all_disks, CHANGE];
+pub const CHANGE: DenseStrike = change;
+pub const DAMAGE: DenseStrike = |it, target| _ = it.generator.harm(it.at_ms, target);
 
 pub(super) const OF_A_BURST: [(FaultClass, BurstStrike); 24] = [
     (FaultClass::Kill, kill),
@@ -151,12 +150,12 @@ pub(super) const IN_AN_INSTALL: [(FaultClass, BurstStrike); 3] = [
     (FaultClass::PowerCut, cut_after_rename),
 ];
 
-pub(super) fn kill(it: &mut impl Striker, target: Target) {
+pub fn kill(it: &mut impl Striker, target: Target) {
     let down_ms = it.down_ms();
     it.push(Action::Kill { target, down_ms });
 }
 
-pub(super) fn cut_power(it: &mut impl Striker, target: Target) {
+pub fn cut_power(it: &mut impl Striker, target: Target) {
     let down_ms = it.down_ms();
     it.cut_power(target, down_ms);
 }
@@ -191,7 +190,7 @@ fn jump(it: &mut impl Striker, target: Target) {
     });
 }
 
-pub(super) fn slow(it: &mut impl Striker, target: Target) {
+pub fn slow(it: &mut impl Striker, target: Target) {
     let (factor, for_ms) = it.slowdown();
     for target in it.sharing_with(target) {
         it.push(Action::Slow {
@@ -202,7 +201,7 @@ pub(super) fn slow(it: &mut impl Striker, target: Target) {
     }
 }
 
-pub(super) fn fill(it: &mut impl Striker, target: Target) {
+pub fn fill(it: &mut impl Striker, target: Target) {
     let (bytes, for_ms) = (it.free_bytes(), it.lasting_ms(200, 2000));
     for target in it.sharing_with(target) {
         it.push(Action::Full {
@@ -215,7 +214,7 @@ pub(super) fn fill(it: &mut impl Striker, target: Target) {
 
 // The next strikes use what only a dense plan knows: the engine's files, phases and requests.
 
-pub(super) fn crash(it: &mut DenseStriker, target: Target) {
+pub fn crash(it: &mut DenseStriker, target: Target) {
     let down_ms = it.down_ms();
     if it.rng().chance(ratio(1, 2)) {
         return it.generator.crash(it.at_ms, target, WORK, None, down_ms);
@@ -299,7 +298,7 @@ fn fail_a_sync(it: &mut DenseStriker, target: Target) {
     }
 }
 
-pub(super) fn transfer(it: &mut DenseStriker, target: Target) {
+pub fn transfer(it: &mut DenseStriker, target: Target) {
     let target = if target == Target::Leader {
         it.generator.any_machine()
     } else {

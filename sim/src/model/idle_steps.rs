@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 use serde::{Serialize, Serializer};
 
 use crate::disk::{FaultKind, OpKind, OpOutcome, OpRecord, Pattern};
@@ -137,7 +137,7 @@ fn may_be_idle(action: &Action) -> bool {
 
 /// What the steps of a run have done so far. Steps are identified by their ids.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct StepEffects {
+pub struct StepEffects {
     begun: BTreeMap<u32, Progress>,
     effective: BTreeSet<u32>,
     /// The steps that wait for a file operation, in the order in which they began.

@@ -16,15 +16,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use afterimage_engine::Index;
-use afterimage_engine::node::{Reply, Request, RequestKind, StateMachine};
-use afterimage_engine::store::SnapshotSource;
+use afterimage_host::store::SnapshotSource;
+use afterimage_host::{Index, Reply, Request, RequestKind, StateMachine};
 use xxhash_rust::xxh3::Xxh3;
 
 const PUT_HEADER: usize = 12;
 const SLOT_HEADER: usize = 24;
 /// A node's snapshot begins with the length of its sessions, and with their number.
-pub(crate) const NODE_HEAD: usize = 16;
+pub const NODE_HEAD: usize = 16;
 /// Stands for the version of any value in an answer of a state machine that has no versions.
 pub(crate) const UNVERSIONED: u64 = u64::MAX;
 
@@ -83,7 +82,7 @@ impl Answer {
 }
 
 /// The version in an answer of the key-value state machine, and the value if it was read.
-pub(crate) fn answered_value(reply: &Reply) -> (Option<u64>, Option<u64>) {
+pub fn answered_value(reply: &Reply) -> (Option<u64>, Option<u64>) {
     let Reply::Done(body) = reply else {
         return (None, None);
     };
@@ -132,7 +131,7 @@ pub fn decode(kind: RequestKind, body: &[u8]) -> Option<Operation> {
 }
 
 /// The encoded sessions and the state in a node's snapshot. `None` if it has no valid state.
-pub(crate) fn of_node_snapshot(data: &[u8]) -> Option<(&[u8], Kv)> {
+pub fn of_node_snapshot(data: &[u8]) -> Option<(&[u8], Kv)> {
     let sessions_len = usize::try_from(u64::from_le_bytes(*data.first_chunk()?)).ok()?;
     let (sessions, rest) = data.get(NODE_HEAD..)?.split_at_checked(sessions_len)?;
     let mut state = Kv::new();
@@ -212,7 +211,7 @@ impl Kv {
         Self::default()
     }
 
-    pub(crate) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.slots.len()
     }
 
@@ -227,7 +226,7 @@ impl Kv {
     }
 
     /// A snapshot whose first and last bytes fit those of no snapshot with another stamp.
-    pub(crate) fn stamped_snapshot(&self, stamp: u32) -> Box<dyn SnapshotSource> {
+    pub fn stamped_snapshot(&self, stamp: u32) -> Box<dyn SnapshotSource> {
         let count = u32::try_from(self.slots.len()).expect("a plan has few keys");
         let mut slots = Vec::from_iter(self.slots.iter().map(|(key, slot)| (*key, slot.clone())));
         slots.rotate_left((stamp % count.max(1)) as usize);

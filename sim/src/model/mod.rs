@@ -1,7 +1,5 @@
 //! The data that all stages share: a plan, the records of its run, the rules, and the outcome.
 
-pub(crate) mod blame;
-mod contents;
 pub mod fault_model;
 pub(crate) mod idle_steps;
 pub mod kv;

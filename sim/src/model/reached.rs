@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 /// Two hashes: that of the kind of event, and that of everything.
 pub(crate) type State = (u64, u64);

@@ -7,7 +7,7 @@ use std::ops::AddAssign;
 use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::linear::History;
@@ -131,7 +131,7 @@ pub struct RunReport {
 }
 
 impl RunReport {
-    pub(crate) fn empty(resolved: Plan, verdict: Verdict) -> Self {
+    pub fn empty(resolved: Plan, verdict: Verdict) -> Self {
         RunReport {
             verdict,
             violation: None,
@@ -180,7 +180,7 @@ impl RunReport {
 
     /// The harm of a store's mistake explains it better than its cause. So that cause names the failure
     /// only if a run without the checks of causes fails in no other way.
-    pub(crate) fn or_harm(self, without_causes: impl FnOnce() -> Self) -> Self {
+    pub fn or_harm(self, without_causes: impl FnOnce() -> Self) -> Self {
         let harm = self
             .rule()
             .is_some_and(|rule| rule.is_store_cause())

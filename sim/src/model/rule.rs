@@ -6,7 +6,7 @@ use std::fmt;
 use crate::model::verdict::Invariant;
 
 /// The name of a protocol's invariant, unless its author gives one.
-pub(crate) const OWN_INVARIANT: &str = "own-invariant";
+pub const OWN_INVARIANT: &str = "own-invariant";
 
 /// What a violation shows, which decides how it is explained.
 #[derive(PartialEq)]

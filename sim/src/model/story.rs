@@ -74,7 +74,7 @@ impl Tone {
 }
 
 impl Note {
-    pub(crate) fn new(at: usize, tone: Tone, text: impl Into<String>) -> Note {
+    pub fn new(at: usize, tone: Tone, text: impl Into<String>) -> Note {
         Note {
             at,
             text: text.into(),

@@ -3,9 +3,9 @@
 use std::fmt;
 use std::str::FromStr;
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
-pub use crate::model::rule::RuleId;
+pub use crate::model::rule::{OWN_INVARIANT, RuleId};
 use crate::model::trace::names::EntryName;
 
 // An entry is `Variant = "name" "promise"`. Its doc comment is printed too, by `about`.

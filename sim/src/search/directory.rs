@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::starts::sort_steps;
-use crate::generate::Vocabulary;
+use super::sort_steps;
+use crate::generate::{Dialect, Vocabulary};
 use crate::model::plan::Heal;
 use crate::model::user_files::atomic::{Replacement, prepare_dir, sync_dir};
 use crate::model::user_files::{FileError, plans};
@@ -29,6 +29,7 @@ const OPTIONS: &str = "# options ";
 pub(super) struct Directory {
     root: PathBuf,
     scenario: String,
+    protocol: Option<&'static str>,
     options: BTreeSet<String>,
 }
 
@@ -46,10 +47,11 @@ pub(super) struct Role {
 }
 
 impl Directory {
-    pub fn new(root: &Path, scenario: String, options: BTreeSet<String>) -> Self {
+    pub fn new(root: &Path, dialect: &dyn Dialect, options: BTreeSet<String>) -> Self {
         Directory {
             root: root.to_owned(),
-            scenario,
+            scenario: dialect.scenario(),
+            protocol: dialect.protocol_name(),
             options,
         }
     }
@@ -97,7 +99,7 @@ impl Directory {
             );
             return Err(FileError::new(path, why));
         }
-        let file = text.parse::<SeedFile>();
+        let file = SeedFile::read(&text, self.protocol, &[]);
         let mut plan = file.map_err(|why| FileError::new(path, why))?.plan;
         if plan.scenario != self.scenario {
             let why = format!(

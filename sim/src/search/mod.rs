@@ -7,7 +7,6 @@
 mod corpus;
 mod directory;
 mod mutate;
-mod starts;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -18,21 +17,18 @@ use serde::{Deserialize, Serialize};
 
 use self::corpus::{Corpus, Entry};
 use self::directory::{Directory, Role, Stored};
-pub use self::mutate::near;
+pub use self::mutate::{near, restarted, sort_steps};
 use crate::disk::Profile;
 use crate::execute::SeedRun;
-use crate::generate::Fault;
+use crate::execute::Subject;
 use crate::generate::Vocabulary;
 use crate::model::Plan;
-use crate::model::plan::{MessageKind, NamedPlan, STORIES};
-use crate::model::protocol;
+use crate::model::plan::MessageKind;
 use crate::model::user_files::FileError;
 use crate::model::verdict::Verdict;
 use crate::numbers::{grouped, plural};
 use crate::rng::{SimRng, hash};
 
-/// The name of the engine's search, and the end of that of a protocol's.
-pub const SEARCH: &str = "search";
 /// The most runs that can be under way at once.
 const AHEAD: u64 = 64;
 /// So many plans are drawn anew. No change of a plan gives it other settings.
@@ -127,20 +123,20 @@ impl fmt::Display for SearchProgress {
 }
 
 impl Search {
-    /// The search that a scenario of this program stands for, if it is one.
-    pub fn named(scenario: &str, seed: u64, profile: Profile, unbounded: bool) -> Option<Search> {
-        let mut vocabulary = match protocol::custom() {
-            None => (scenario == SEARCH).then(|| Vocabulary::of_engine(unbounded))?,
-            Some(it) => {
-                let members = it.members(scenario.strip_suffix(SEARCH)?.strip_suffix('-')?)?;
-                Vocabulary::of_protocol((it.name, it.has_leader), members, Fault::DEFAULT, None)
-            }
-        };
+    /// The search that a scenario of the subject stands for, if it is one.
+    pub fn named(
+        subject: &dyn Subject,
+        scenario: &str,
+        seed: u64,
+        profile: Profile,
+        unbounded: bool,
+    ) -> Option<Search> {
+        let mut vocabulary = subject.vocabulary(scenario, unbounded)?;
         vocabulary.profile = profile;
         Some(Search::new(vocabulary, seed))
     }
 
-    pub(crate) fn new(vocabulary: Vocabulary, seed: u64) -> Search {
+    pub fn new(vocabulary: Vocabulary, seed: u64) -> Search {
         let learner = Learner {
             vocabulary,
             seed,
@@ -163,14 +159,10 @@ impl Search {
         }
     }
 
-    /// Lets the engine's search also start from the scripted scenarios, and from these regression tests.
-    pub fn start_from(&self, regressions: impl Iterator<Item = Plan>) {
-        if protocol::custom().is_some() {
-            return;
-        }
+    /// Lets the search also start from the plans that its subject makes of these regression tests.
+    pub fn start_from(&self, mut regressions: impl Iterator<Item = Plan>) {
         let mut learner = self.learner();
-        let plans = STORIES.iter().map(NamedPlan::plan).chain(regressions);
-        let mut starts = Vec::from_iter(plans.filter_map(starts::adopted));
+        let mut starts = learner.vocabulary.dialect.starts(&mut regressions);
         SimRng::new(learner.seed, "search/starts").shuffle(&mut starts);
         learner.starts = starts.into();
     }
@@ -190,7 +182,7 @@ impl Search {
         );
         let dir = Directory::new(
             dir,
-            learner.vocabulary.scenario(),
+            &*learner.vocabulary.dialect,
             options.into_iter().collect(),
         );
         let (stored, skipped) = dir.read(learner.seed)?;
@@ -223,7 +215,7 @@ impl Search {
     }
 
     /// Waits until the plan can be made. `None` if the search is closed before that.
-    pub(crate) fn plan(&self, number: u64) -> Option<Plan> {
+    pub fn plan(&self, number: u64) -> Option<Plan> {
         let mut learner = self.learner();
         while learner.next_plan < AHEAD {
             learner.plan_next();
@@ -237,7 +229,7 @@ impl Search {
     }
 
     /// Takes the runs in the order of their plans.
-    pub(crate) fn learn(&self, number: u64, run: &SeedRun) {
+    pub fn learn(&self, number: u64, run: &SeedRun) {
         let (mut learner, reached) = (self.learner(), &run.report.reached);
         let role = learner.roles.remove(&number);
         let new_run = role.is_none().then(|| learner.runs - learner.replayed);
@@ -295,12 +287,16 @@ impl Learner {
         let percent = rng.below(100);
         let way = (percent >= NEW_PERCENT).then(|| self.corpus.choose(&mut rng));
         match (way.flatten(), percent) {
-            (None, ..FORKS_PERCENT) if let Some(plan) = vocabulary.draw_fork(seed) => plan,
+            (None, ..FORKS_PERCENT)
+                if let Some(plan) = vocabulary.dialect.draw_fork(vocabulary, seed) =>
+            {
+                plan
+            }
             (None, _) if !self.starts.is_empty() && rng.below(START_EVERY) == 0 => {
                 self.starts.rotate_left(1);
-                starts::varied(&self.starts[0], rng)
+                restarted(&self.starts[0], rng)
             }
-            (None, _) => vocabulary.draw_for_search(seed),
+            (None, _) => vocabulary.dialect.draw(vocabulary, seed),
             (Some(way), 90..) => mutate::varied(&way, vocabulary, rng),
             (Some(way), 80..) if let Some(other) = self.corpus.choose(&mut rng) => {
                 mutate::spliced(&way, &other, vocabulary, rng)

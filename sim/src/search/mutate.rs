@@ -1,6 +1,6 @@
 //! Makes a new plan from one that has reached something.
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::corpus::Way;
 use crate::generate::Vocabulary;
@@ -23,7 +23,9 @@ pub(super) fn extended(way: &Way, vocabulary: &Vocabulary, mut rng: SimRng) -> P
 /// The moment is that of a defensive branch, and what follows relies on its result.
 pub(super) fn followed_up(way: &Way, vocabulary: &Vocabulary, mut rng: SimRng) -> Plan {
     let (mut plan, at_ms) = (prefix(way), after(way, &mut rng));
-    vocabulary.follow_up(&mut plan, rng, at_ms, way.moment.node);
+    vocabulary
+        .dialect
+        .follow_up(vocabulary, &mut plan, rng, at_ms, way.moment.node);
     plan
 }
 
@@ -117,4 +119,40 @@ fn vary(plan: &mut Plan, index: usize, rng: &mut SimRng) {
 
 fn rotate(action: &mut Action, by: u64, machines: u64) {
     action.rename(|id| NodeId((id.0 - 1 + by) % machines + 1));
+}
+
+/// A search takes the steps up to a moment for the first ones of the list. A step that is listed
+/// after an `await` stays after it, whatever its own time is.
+pub fn sort_steps(steps: &mut [Step]) {
+    let mut earliest_ms = 0;
+    for step in &mut *steps {
+        step.at_ms = step.at_ms.max(earliest_ms);
+        if matches!(step.action, Action::Await { .. }) {
+            earliest_ms = step.at_ms;
+        }
+    }
+    steps.sort_by_key(|step| step.at_ms);
+}
+
+/// The same steps with other latencies and requests, on either kind of host.
+pub fn restarted(start: &Plan, mut rng: SimRng) -> Plan {
+    let mut plan = near(start, 1);
+    plan.seed = rng.next_u64();
+    plan.node.detached |= plan.node.lends_reads && rng.below(2) == 0;
+    plan
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sorting_keeps_a_step_behind_its_await() {
+        let text = "plan 4\nscenario dense\nseed 1\ns1 @20 kill n1 down=0\ns2 @10 kill n2 down=0\n\
+                    s3 @60 await any until=commits nth=1 within=9\ns4 kill n3 down=0\n";
+        let mut steps = text.parse::<Plan>().unwrap().steps;
+        sort_steps(&mut steps);
+        let order = Vec::from_iter(steps.iter().map(|step| (step.id, step.at_ms)));
+        assert_eq!(order, [(2, 10), (1, 20), (3, 60), (4, 60)]);
+    }
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use afterimage_engine::{Index, Term};
+use afterimage_host::{Index, Term};
 
 use super::candidate::lower_values;
 use crate::model::plan::{StoreEntry, StoreOp};

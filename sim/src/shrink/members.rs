@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use crate::model::{Action, Plan, RunReport, Side, Step, Target};
 

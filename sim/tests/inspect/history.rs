@@ -4,8 +4,8 @@
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Batch, Options, Report, Store};
 use afterimage_engine::{Entry, Index, Membership, NodeId, Result, SnapshotMeta, Term};
+use afterimage_engine_sim::driver::{Driver, Task};
 use afterimage_sim::disk::{CrashPoint, CrashTrigger, Fates, SimFs};
-use afterimage_sim::execute::driver::{Driver, Task};
 use afterimage_sim::rng::SimRng;
 use afterimage_testing::{LAST_PIECE, open_seeded, source, vote};
 

@@ -51,7 +51,6 @@ fn the_store_does_what_a_list_would() {
     }
 }
 
-#[cfg(feature = "mutants")]
 mod planted {
     use afterimage_engine::rule::Rule;
 

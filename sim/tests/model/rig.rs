@@ -9,8 +9,8 @@ use std::sync::Arc;
 use afterimage_engine::host::CountingEnv;
 use afterimage_engine::store::{Batch, Options, Report, Store};
 use afterimage_engine::{Error, Host, Index, Job, Step};
+use afterimage_engine_sim::driver::{Driver, Task};
 use afterimage_sim::disk::{CrashTrigger, FailTrigger, Fates, Pattern, SimFs, is_injected};
-use afterimage_sim::execute::driver::{Driver, Task};
 use afterimage_sim::rng::hash;
 use afterimage_testing::{LAST_PIECE, MORE_PIECES};
 

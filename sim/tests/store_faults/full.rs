@@ -9,7 +9,6 @@ use afterimage_engine::Step;
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Options, Store, Writer};
 use afterimage_sim::disk::{CrashPoint, Fates, FaultKind};
-use afterimage_sim::execute::Runner;
 use afterimage_sim::plan::Plan;
 use afterimage_sim::run::{Detail, RunOptions};
 use afterimage_testing::{MORE_PIECES, StoreExt, meta};
@@ -228,7 +227,7 @@ fn a_snapshot_that_is_given_up_returns_what_it_took_from_the_reserve() {
 fn assert_opens(plan: &str) {
     let plan: Plan = plan.parse().unwrap();
     let options = RunOptions::default().traced(Detail::Story);
-    let runner = Runner::new(None);
+    let runner = afterimage_engine_sim::runner(None);
     let report = runner.run_with(&plan, options);
     let trace = report.trace.unwrap();
     assert_eq!(report.violation, None, "{trace}");

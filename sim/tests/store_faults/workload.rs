@@ -8,8 +8,8 @@
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Batch, Store};
 use afterimage_engine::{Error, HardState, Index, Step};
+use afterimage_engine_sim::driver::{Driver, Task};
 use afterimage_sim::disk::{CrashPoint, Fates, FaultKind, OpOutcome, SimFs};
-use afterimage_sim::execute::driver::{Driver, Task};
 use afterimage_testing::vote;
 
 use crate::store_faults::rig::{

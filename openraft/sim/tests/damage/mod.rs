@@ -5,16 +5,15 @@
 //! has acknowledged, and the other two must converge without it.
 
 use std::collections::BTreeMap;
-use std::sync::Once;
+use std::sync::Arc;
 
 use afterimage_openraft_sim::OpenRaft;
+use afterimage_sim::Member;
 use afterimage_sim::disk::{OpKind, OpRecord};
 use afterimage_sim::execute::Runner;
-use afterimage_sim::generate::plan_of_seed;
+use afterimage_sim::execute::protocol::UserProtocol;
 use afterimage_sim::member::NodeId;
-use afterimage_sim::mutants;
 use afterimage_sim::plan::{Plan, Step};
-use afterimage_sim::protocol::set_protocol;
 use afterimage_sim::report::RunReport;
 use afterimage_sim::rng::SimRng;
 use afterimage_sim::run::Detail;
@@ -51,7 +50,10 @@ const DAMAGES: [Damage; 8] = [
 ];
 
 fn plan_with_damage(runner: &Runner, seed: u64) -> Plan {
-    let mut plan = plan_of_seed(SCENARIO, seed, /* unbounded */ false).unwrap();
+    let mut plan = runner
+        .subject()
+        .plan_of_seed(SCENARIO, seed, /* unbounded */ false)
+        .unwrap();
     let mut rng = SimRng::new(seed, "plan/damage");
     let victim = rng.between(1, plan.cluster.nodes.into());
     // Some plans end their faults with a step, long before their duration is over.
@@ -122,9 +124,16 @@ fn run_traced(runner: &Runner, plan: &Plan) -> RunReport {
 
 /// The outcome of each seed, with its trace.
 fn campaign(seeded_bug: Option<&str>) -> impl Iterator<Item = RunReport> {
-    static PROTOCOL: Once = Once::new();
-    PROTOCOL.call_once(set_protocol::<OpenRaft>);
-    let runner = Runner::new(seeded_bug.map(|name| mutants::find(name).unwrap()));
+    let find = |name| {
+        OpenRaft::MUTANTS
+            .iter()
+            .find(|bug| bug.name == name)
+            .unwrap()
+    };
+    let runner = Runner::new(
+        Arc::new(UserProtocol::of::<OpenRaft>()),
+        seeded_bug.map(find),
+    );
     (1..=SEEDS).map(move |seed| run_traced(&runner, &plan_with_damage(&runner, seed)))
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::{Checked, Scene, names, unavailable};
 use crate::model::RuleId;

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use afterimage_engine::{Index, Membership, NodeId, Term};
+use afterimage_host::{Index, Membership, NodeId, Term};
 
 use super::{Checked, Link, Scene, unavailable};
 use crate::check::ClusterModel;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_engine::{Membership, NodeId};
+use afterimage_host::{Membership, NodeId};
 
 use super::{Checked, Scene, names, unavailable};
 use crate::check::NodeState;

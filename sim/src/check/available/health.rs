@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use afterimage_disk::__private::{Ailment, HealthRecord};
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::{Link, Resources, Scene};
 use crate::disk::{FaultKind, OpOutcome};

@@ -17,7 +17,7 @@ mod health;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use afterimage_disk::__private::Ailment;
-use afterimage_engine::{Event, Index, NodeId};
+use afterimage_host::{Event, Index, NodeId};
 
 use self::calls::Calls;
 use self::catch_up::CatchUp;
@@ -31,7 +31,7 @@ use crate::model::{Finding, RuleId};
 pub(crate) use self::calls::Overdue;
 
 /// The default deadline, in election timeouts.
-pub(crate) const DEADLINE_TIMEOUTS: u64 = 20;
+pub const DEADLINE_TIMEOUTS: u64 = 20;
 /// The watermark of the longest time for which calls were checked while a voter was unhealthy.
 pub(crate) const CHECKED: &str = "ms-served-despite-a-fault";
 /// A sender that probes for the link's speed can't keep it busy all the time, and may take this
@@ -43,7 +43,7 @@ pub(crate) type Link = (NodeId, NodeId);
 
 /// What helps or hinders the members at the moment.
 #[derive(Debug)]
-pub(crate) enum Condition {
+pub enum Condition {
     /// The faults in force. Members that are down are known from the records.
     Faults {
         sick: BTreeMap<NodeId, Ailment>,
@@ -62,7 +62,7 @@ pub(crate) enum Condition {
 
 /// What the cluster has to work with.
 #[derive(Debug, Clone)]
-pub(crate) struct Resources {
+pub struct Resources {
     /// The shortest election timeout.
     pub timeout_us: u64,
     pub deadline_us: u64,

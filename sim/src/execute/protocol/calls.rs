@@ -3,34 +3,28 @@
 
 use std::mem;
 
-use afterimage_disk::__private::{INTERPOSER, has_failed_operation, take_escape};
-use afterimage_engine::{Event, NodeId, Term};
+use afterimage_host::{NodeId, Term};
 
-use super::ProtocolRun;
 use super::process::{CallResult, Command};
-use super::repair::engine;
+use super::{Hooks, ProtocolRun};
 use crate::check::available::Condition;
-use crate::check::on_disk::stored;
-use crate::check::{DiskDamage, Fact};
-use crate::disk::{DamageKind, OpKind, OpOutcome, OpRecord};
-use crate::execute::engine::{Engine, MACHINE_TASK, READ_TASK};
+use crate::disk::{OpKind, OpRecord};
 use crate::execute::watchdog::watched;
 use crate::execute::world::{self, Members};
-use crate::model::blame::AfterFault;
-use crate::model::member::erased::AnyMessage;
-use crate::model::member::{Input, Output, Status};
+use crate::model::member::erased::{AnyMessage, AnyOut};
+use crate::model::member::{Input, Out, Output, Status};
 use crate::model::plan::CountFrom;
 use crate::model::trace::TraceEvent;
 use crate::rng::hash;
 
 /// The time from when a background task gets work to its first step.
-pub(super) const WAKE_US: u64 = 2;
+pub const WAKE_US: u64 = 2;
 /// The time until a task that found the disk full tries again.
 const STALLED_US: u64 = 20_000;
 
 /// An event that the world has queued for a process.
 #[derive(Debug)]
-pub(super) enum ProcessEvent {
+pub enum ProcessEvent {
     Tick,
     /// It continues to open its store.
     BootStep,
@@ -38,31 +32,28 @@ pub(super) enum ProcessEvent {
     TaskStep(usize),
     /// The file operations of a call are done, so its outputs can leave. Only members without
     /// background tasks wait for this.
-    SendOutputs(Vec<Output<AnyMessage>>),
+    SendOutputs(AnyOut),
 }
 
-impl ProtocolRun {
-    pub(super) fn resume(&mut self, node: NodeId, event: ProcessEvent) {
+impl<H: Hooks> ProtocolRun<H> {
+    pub fn resume(&mut self, node: NodeId, event: ProcessEvent) {
         match event {
             ProcessEvent::Tick => {
                 let tick_us = self.world.machine(node).member.tick_us;
                 self.queue_for(node, tick_us, ProcessEvent::Tick);
-                self.judge_tick(node);
+                H::ticks(self, node);
                 self.handle(node, Input::Tick);
             }
             ProcessEvent::BootStep => self.boot_step(node),
-            ProcessEvent::TaskStep(READ_TASK)
-                if engine(self.world.machine(node)).is_some_and(Engine::has_finished_read)
-                    && let Some(held_us) = self.world.hold_read(node) =>
-            {
-                self.queue_for(node, held_us, ProcessEvent::TaskStep(READ_TASK));
+            ProcessEvent::TaskStep(task) if let Some(held_us) = H::holds_task(self, node, task) => {
+                self.queue_for(node, held_us, ProcessEvent::TaskStep(task));
             }
             ProcessEvent::TaskStep(task) => {
                 self.world.machine(node).member.task_queued[task] = false;
                 let outcome = self.call(node, Command::Step(task));
                 self.after_call(node, outcome, Some(task));
             }
-            ProcessEvent::SendOutputs(outputs) => self.send_outputs(node, outputs),
+            ProcessEvent::SendOutputs(out) => self.send_outputs(node, out.0),
         }
     }
 
@@ -87,37 +78,13 @@ impl ProtocolRun {
             };
             machine.member.scope.enter(call);
         });
-        if self.protocol.is_foreign {
-            self.assign_blame(node, &mut outcome);
-        } else if self.states.is_some() {
-            self.observe_branches(node);
-        }
+        H::returns(self, node, &mut outcome);
         outcome
     }
 
-    /// An injected error can't be recognized once it has become a panic, or an errno of
-    /// `afterimage-libc`. The disk's records of this call tell instead.
-    fn assign_blame(&mut self, node: NodeId, outcome: &mut CallResult) {
-        if let Some(escape) = take_escape() {
-            self.world
-                .recorder
-                .fail(Some(node), format!("n{node}: {escape}"));
-        }
-        let text = match (&outcome.panic, &outcome.error) {
-            (Some(panic), _) if self.protocol.panics_on_io_error => panic_in_words(panic),
-            (_, Some(error)) if INTERPOSER.get().is_some() => error.to_string(),
-            _ => return,
-        };
-        let disk = &self.world.machine(node).disk;
-        if has_failed_operation(disk) && !disk.crash_fired() {
-            (outcome.panic, outcome.error) = (None, Some(AfterFault(text).into()));
-        }
-    }
-
-    pub(super) fn handle(&mut self, node: NodeId, input: Input<AnyMessage>) {
+    pub fn handle(&mut self, node: NodeId, input: Input<AnyMessage>) {
         if let Input::Message { message, .. } = &input
-            && self.has_left_fault_model()
-            && self.is_refused(node, message)
+            && H::refuses(self, node, message)
         {
             return;
         }
@@ -129,10 +96,9 @@ impl ProtocolRun {
     /// schedules its tasks. `ran` is the background task that the call stepped, if any.
     pub(super) fn after_call(&mut self, node: NodeId, outcome: CallResult, ran: Option<usize>) {
         let fs_ops = self.world.fs_ops;
-        let mut took_us = self.take_records(node, ran);
-        if !self.protocol.is_foreign {
-            took_us = self.charge_machine(node, ran, took_us, self.world.fs_ops > fs_ops);
-        }
+        let disk_us = self.take_records(node, ran);
+        let used_disk = self.world.fs_ops > fs_ops;
+        let took_us = H::call_us(self, node, ran, disk_us, used_disk);
         if self.world.machine(node).disk.crash_fired() {
             // What the process did and sent after the power cut is lost, including a panic.
             let step_index = self.world.machine(node).armed_crash.take();
@@ -156,14 +122,14 @@ impl ProtocolRun {
             let done_us =
                 (self.world.now_us + took_us).max(self.world.machine(node).member.busy_until_us);
             self.world.machine(node).member.busy_until_us = done_us;
-            let send = ProcessEvent::SendOutputs(outcome.outputs);
+            let send = ProcessEvent::SendOutputs(Out(outcome.outputs));
             self.queue_for(node, done_us - self.world.now_us, send);
         }
         let Some(status) = outcome.status else {
             return; // still opening
         };
         self.update_status(node, status);
-        self.judge_doubt(node);
+        H::survives(self, node);
         self.check_invariant(node);
         for task in 0..self.protocol.tasks {
             let machine = self.world.machine(node);
@@ -175,44 +141,15 @@ impl ProtocolRun {
             let delay_us = match ran {
                 Some(ran) if ran == task && outcome.is_stalled => STALLED_US,
                 Some(ran) if ran == task => took_us,
-                _ => self.draw_wake_us(node, task),
+                _ => H::wake_us(self, node, task),
             };
-            let lag_us = self.draw_lag_us(node, task);
+            let lag_us = H::lag_us(self, node, task);
             self.queue_for(node, delay_us + lag_us, ProcessEvent::TaskStep(task));
         }
     }
 
-    /// Adds the time of the engine's state machine to `disk_us`, the time of the last call.
-    fn charge_machine(
-        &mut self,
-        node: NodeId,
-        ran: Option<usize>,
-        disk_us: u64,
-        used_disk: bool,
-    ) -> u64 {
-        let (machine_us, now_us) = (self.factory.take_machine_us(), self.world.now_us);
-        // The whole node waits for a state machine that it has not lent, and while it reads the
-        // entries for one that it lends.
-        let (disk_us, blocked_us) = match (ran, used_disk) {
-            (Some(MACHINE_TASK), true) if self.setup.lends_reads() => (disk_us, 0),
-            (Some(MACHINE_TASK), true) => (disk_us, disk_us),
-            (Some(MACHINE_TASK), false) => (WAKE_US, 0),
-            _ => (disk_us, machine_us),
-        };
-        let machine = self.world.machine(node);
-        if blocked_us > 0 {
-            machine.member.busy_until_us = machine.member.busy_until_us.max(now_us) + blocked_us;
-        }
-        // Only a leader must apply before a call can complete.
-        if machine_us > 0 && machine.status.leader {
-            let us = machine_us;
-            self.report_condition(Condition::Waits { node, us });
-        }
-        disk_us + machine_us
-    }
-
     /// `message` is from `panics::caught`.
-    pub(super) fn panicked(&mut self, node: NodeId, message: &str) {
+    pub fn panicked(&mut self, node: NodeId, message: &str) {
         let detail = format!("n{node} {}", panic_in_words(message));
         self.world.recorder.fail(Some(node), detail);
     }
@@ -252,7 +189,7 @@ impl ProtocolRun {
 
     /// Records what the process and its disk did. Returns how long the file operations took, in
     /// microseconds. `ran` is the background task that made them, if any.
-    pub(super) fn take_records(&mut self, node: NodeId, ran: Option<usize>) -> u64 {
+    pub fn take_records(&mut self, node: NodeId, ran: Option<usize>) -> u64 {
         let machine = &self.world.machines[node.0 as usize - 1];
         machine.member.env.swap_events(&mut self.events);
         machine.disk.swap_ops(&mut self.ops);
@@ -269,9 +206,8 @@ impl ProtocolRun {
             let (took_us, stalled_us) = self.record_ops(node);
             let us = took_us + stalled_us;
             self.report_condition(Condition::Waits { node, us });
-            if stalled_us > 0 && ran == Some(READ_TASK) && !self.protocol.is_foreign {
-                let us = stalled_us;
-                self.report_condition(Condition::ReadStalls { node, us });
+            if stalled_us > 0 {
+                H::stalls(self, node, ran, stalled_us);
             }
             (took_us, stalled_us)
         };
@@ -281,22 +217,15 @@ impl ProtocolRun {
 
     fn record_events(&mut self, node: NodeId) {
         let mut events = mem::take(&mut self.events);
-        let has_repairs = events.iter().any(|event| matches!(event, Event::Repair(_)));
+
         for event in events.drain(..) {
             // Arms or disarms a planned power cut that aims at a phase, such as a segment roll.
             self.watch_phase(node, &event);
-            if self.checks_causes {
-                let disk = &self.world.machines[node.0 as usize - 1].disk;
-                self.world
-                    .recorder
-                    .check_snapshot(node, &event, disk, self.setup.sessions_max);
-            }
+            H::before_event(self, node, &event);
             self.record(Some(node), TraceEvent::Engine(event));
         }
         self.events = events;
-        if has_repairs {
-            self.observe_forks(node);
-        }
+        H::after_events(self, node);
     }
 
     /// Returns the result of `draw_duration_us`.
@@ -307,25 +236,7 @@ impl ProtocolRun {
         self.world.fs_ops += ops.len() as u64;
         for op in ops.drain(..) {
             self.world.op_stats.count(opening, &op);
-            if op.outcome != OpOutcome::Ok && !opening {
-                self.world
-                    .machine(node)
-                    .member
-                    .waste
-                    .restart_after_failure(op.outcome);
-            }
-            if self.checks_causes && stored::writes_hint(&op) {
-                let hint = stored::hint(&self.world.machine(node).disk);
-                self.world.recorder.fact(node, Fact::WritesHint(hint));
-            }
-            let seems_unreadable = self.world.machine(node).member.failed_reads.follow(&op);
-            self.record(Some(node), TraceEvent::Disk(op));
-            if seems_unreadable
-                && self.world.recorder.model().node(node).disk_damage == DiskDamage::None
-            {
-                let kind = DamageKind::Unreadable.observed();
-                self.record(Some(node), TraceEvent::Fault { kind });
-            }
+            H::record_op(self, node, op, opening);
         }
         self.ops = ops;
         duration_us

@@ -3,13 +3,11 @@
 //! at most once; if they can't, the client puts a new value instead.
 //! The world's event loop calls `handle_client` for each `ClientEvent`.
 
-use afterimage_engine::NodeId;
-use afterimage_engine::node::{Reply, Request};
+use afterimage_host::{NodeId, Reply, Request};
 
-use super::{ProtocolEvent, ProtocolRun};
+use super::{Hooks, ProtocolEvent, ProtocolRun};
 use crate::execute::world::Members;
-use crate::model::kv;
-use crate::model::kv::Operation;
+use crate::model::kv::{self, Operation};
 use crate::model::member::Input;
 use crate::model::plan::Workload;
 use crate::model::trace::TraceEvent;
@@ -25,11 +23,11 @@ const UNKNOWN_RETRY_US: u64 = 10_000;
 /// The longest that a client's timeout grows to.
 const PATIENCE_MS: u64 = 1000;
 /// One more client writes when the faults end, and another after an accepted loss.
-const LAST_WRITERS: u32 = 2;
+pub const LAST_WRITERS: u32 = 2;
 
 /// An event at one client. Events of an outdated `Attempt` or `sequence` are ignored.
 #[derive(Debug)]
-pub(super) enum ClientEvent {
+pub enum ClientEvent {
     /// The client begins its next operation.
     Invoke,
     /// The client sends its current operation again.
@@ -126,7 +124,7 @@ impl Client {
     }
 }
 
-impl ProtocolRun {
+impl<H: Hooks> ProtocolRun<H> {
     pub(super) fn handle_client(&mut self, index: usize, event: ClientEvent) {
         match event {
             ClientEvent::Invoke => {
@@ -153,7 +151,7 @@ impl ProtocolRun {
                 // members that stay down, again and again. So once the faults are over, it is told
                 // the leader.
                 let leader = self.leader().filter(|_| self.world.is_healed());
-                let gives_up = self.world.is_healed() && !self.may_repeat_puts();
+                let gives_up = self.world.is_healed() && !self.protocol.deduplicates;
                 let client = &mut self.clients[index];
                 if client.request_of(attempt).is_some() {
                     client.leader = leader;
@@ -179,9 +177,9 @@ impl ProtocolRun {
     /// A step that holds copies of all messages to a member also holds those of its clients' puts.
     /// Only a member that keeps the client's contract has to recognise them.
     fn copy_put(&mut self, index: usize, node: NodeId, request: &Request) {
-        if (!self.protocol.is_foreign || self.protocol.keeps_client_contract)
+        if self.protocol.keeps_client_contract
             && let Some(held_us) = self.copies_held_for(node)
-            && self.may_repeat_puts()
+            && self.protocol.deduplicates
             && let Some(Operation::Put { .. }) = Operation::of(request)
         {
             let event = ClientEvent::ArriveLate(node, Box::new(request.clone()));
@@ -190,9 +188,9 @@ impl ProtocolRun {
         }
     }
 
-    pub(super) fn invoke(&mut self, index: usize, operation: Operation, padding: usize) {
+    pub fn invoke(&mut self, index: usize, operation: Operation, padding: usize) {
         let (kind, mut body) = kv::encode(&operation, padding);
-        if self.setup.zeros && matches!(operation, Operation::Put { .. }) {
+        if H::pads_with_zeros(self) && matches!(operation, Operation::Put { .. }) {
             let padding_at = body.len() - padding;
             body[padding_at..].fill(0);
         }
@@ -219,20 +217,14 @@ impl ProtocolRun {
         let index = client as usize - 1;
         self.clients[index].leader = Some(node);
         // A client that gives each put up sooner than a round trip would never see an answer.
-        if !self.may_repeat_puts() {
+        if !self.protocol.deduplicates {
             self.clients[index].given_up = PATIENCE_MS;
         }
         self.retry(index);
     }
 
-    /// Members that remember too few clients may apply a repeated command again.
-    fn may_repeat_puts(&self) -> bool {
-        let writers = self.world.plan.workload.clients + LAST_WRITERS;
-        self.protocol.deduplicates && self.setup.sessions_max >= writers
-    }
-
     fn retry(&mut self, index: usize) {
-        let may_repeat = self.may_repeat_puts();
+        let may_repeat = self.protocol.deduplicates;
         let client = &mut self.clients[index];
         if !may_repeat
             && let Some(request) = &client.outstanding

@@ -3,11 +3,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::mail::Mail;
 use super::process::Command;
-use super::{ProtocolEvent, ProtocolRun};
+use super::{Hooks, ProtocolEvent, ProtocolRun};
 use crate::execute::world::{Link, Members};
 use crate::model::member::{Claim, Connection, Output};
 use crate::model::trace::TraceEvent;
@@ -18,11 +18,11 @@ const CONNECT_US: u64 = 20_000;
 /// The longest time until an end learns of a break.
 const NOTICE_US_MAX: u64 = 50_000;
 
-pub(super) type Streams = BTreeMap<Link, Stream>;
+pub(super) type Streams<N> = BTreeMap<Link, Stream<N>>;
 
 /// One direction of the connections between two members. They are numbered from 1.
 #[derive(Default)]
-pub(super) struct Stream {
+pub(super) struct Stream<N> {
     latest: u64,
     is_open: bool,
     /// The connection that the sender believes it has.
@@ -31,23 +31,23 @@ pub(super) struct Stream {
     cut_off: u64,
     /// What is on its way. An event only says that the first one is due: the world's queue reorders
     /// the events that a busy machine delays.
-    in_flight: VecDeque<Segment>,
+    in_flight: VecDeque<Segment<N>>,
     last_arrival_us: u64,
 }
 
-struct Segment {
+struct Segment<N> {
     connection: u64,
     /// That of the receiver. A later process gets nothing of this connection.
     incarnation: u64,
-    content: Content,
+    content: Content<N>,
 }
 
-enum Content {
-    Mail(Mail),
+enum Content<N> {
+    Mail(Mail<N>),
     Notice(Connection),
 }
 
-impl ProtocolRun {
+impl<H: Hooks> ProtocolRun<H> {
     /// Connects the members that are up and can reach each other.
     pub(super) fn connect(&mut self) {
         let up = self.world.machines.iter().filter(|machine| machine.is_up());
@@ -78,7 +78,7 @@ impl ProtocolRun {
         self.stream(link).used = Some(connection);
     }
 
-    pub(super) fn send_in_order(&mut self, delay_us: u64, mail: Mail) {
+    pub(super) fn send_in_order(&mut self, delay_us: u64, mail: Mail<H::Note>) {
         self.transmit((mail.from, mail.to), delay_us, Content::Mail(mail));
     }
 
@@ -136,7 +136,7 @@ impl ProtocolRun {
         }
     }
 
-    fn transmit(&mut self, link: Link, delay_us: u64, content: Content) {
+    fn transmit(&mut self, link: Link, delay_us: u64, content: Content<H::Note>) {
         let (due_us, incarnation) = (
             self.world.now_us + delay_us,
             self.world.machine(link.1).member.incarnation,
@@ -160,7 +160,7 @@ impl ProtocolRun {
         }
     }
 
-    fn stream(&mut self, link: Link) -> &mut Stream {
+    fn stream(&mut self, link: Link) -> &mut Stream<H::Note> {
         self.streams.entry(link).or_default()
     }
 }

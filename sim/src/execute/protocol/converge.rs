@@ -9,20 +9,15 @@
 
 use std::collections::BTreeSet;
 
-use afterimage_engine::__private::Knob;
-use afterimage_engine::NodeId;
-use afterimage_engine::raft::Body;
-use afterimage_engine::repair::Envelope;
+use afterimage_host::NodeId;
 
 use super::clients::Client;
 use super::member_state::Machine;
 use super::own_rules::ask;
 use super::process::Command;
-use super::{ProtocolEvent, ProtocolRun};
-use crate::check::Exemption;
+use super::{Hooks, ProtocolEvent, ProtocolRun};
 use crate::check::converges::Unmet;
 use crate::execute::world::{self, Duty, Link, Members};
-use crate::model::fault_model::WaitCause;
 use crate::model::member::Status;
 use crate::model::plan::Heal;
 use crate::model::trace::TraceEvent;
@@ -30,26 +25,9 @@ use crate::rng::hash;
 
 const CHECK_EVERY_US: u64 = 20_000;
 
-/// The pieces of snapshots that a member was sent after the faults, at the limit `piece_bytes`.
-#[derive(Default)]
-pub(super) struct SmallPieces {
-    end: u64,
-    cost_us: u64,
-}
-
-impl SmallPieces {
-    /// Each offset counts once, so a transfer that stalls or begins again gains no time.
-    fn count(&mut self, offset: u64, bytes: u64, round_trip_us: u64) {
-        if offset >= self.end {
-            self.end = offset + bytes;
-            self.cost_us += round_trip_us;
-        }
-    }
-}
-
-impl ProtocolRun {
+impl<H: Hooks> ProtocolRun<H> {
     /// Heals the members, or those of the core.
-    pub(super) fn heal(&mut self) {
+    pub fn heal(&mut self) {
         let wants_core = self.world.plan.cluster.heal == Heal::Core;
         let core = wants_core.then(|| self.choose_core()).flatten();
         self.core.clone_from(&core);
@@ -59,7 +37,7 @@ impl ProtocolRun {
         if let Some(core) = &core {
             self.world.net.sever(self.links_to_sever(core));
         }
-        self.keep_disks_full();
+        H::before_healing(self);
         for id in self.world.ids() {
             if !self.is_in_core(id) {
                 self.leave_unhealed(id);
@@ -69,7 +47,7 @@ impl ProtocolRun {
                 continue;
             }
             world::heal_machine(self, id);
-            if self.must_repair(id) {
+            if H::must_repair(self, id) {
                 // The scrub of a real member drops the cached pages itself.
                 let machine = self.world.machine(id);
                 machine.member.cache_misled_open |= machine.disk.evict();
@@ -83,7 +61,7 @@ impl ProtocolRun {
     }
 
     /// One more client writes, to show that the cluster makes progress.
-    pub(super) fn write_once_more(&mut self) {
+    pub fn write_once_more(&mut self) {
         let (id, is_reader) = (self.clients.len() as u64 + 1, false);
         let mut client = Client::new(self.world.plan.seed, id, is_reader);
         let (operation, padding) = (client.put(/* key */ 0), 0);
@@ -97,11 +75,11 @@ impl ProtocolRun {
             unreachable!("the first check is queued when the faults end");
         };
         let since_us = self.world.now_us - healed_us;
-        self.note_leader_on_full_disks(since_us);
+        H::before_check(self, since_us);
         let unmet = self.converged().err();
         let has_converged = unmet.is_none();
         let goes_on = if has_converged {
-            !self.is_at_rest(since_us.saturating_sub(self.extended_converge_us()))
+            !H::is_at_rest(self, since_us.saturating_sub(self.extended_converge_us()))
         } else {
             since_us < self.converge_us()
         };
@@ -113,30 +91,18 @@ impl ProtocolRun {
         // `None` tells the checkers that it has not converged in time.
         let within_us = has_converged.then_some(since_us);
         if has_converged {
-            // The checker compares their final states too.
-            for id in self.world.ids() {
-                if self.must_repair(id) && self.world.recorder.model().is_member(id) {
-                    self.count_as_repaired(id);
-                }
-            }
-        } else if self.start_unheard() || self.give_space() {
+            H::converges(self);
+        } else if H::remedies(self) {
             return;
-        } else if let Some(cause) = self.wait_cause() {
-            self.world.recorder.wait_for_operator(cause);
-            if cause != WaitCause::MemberGone && self.accept_loss() {
-                return;
-            }
-            self.world.is_finished = true;
-            return self.world.recorder.exempt(Exemption::NeedNotConverge);
         } else if since_us < self.extended_converge_us() {
             return self
                 .world
                 .queue_in(CHECK_EVERY_US, ProtocolEvent::CheckConverged);
-        } else if self.accept_new_figures() {
+        } else if H::remedies_at_last(self) {
             return;
         }
         self.record(None, TraceEvent::Converged { within_us });
-        let (found, repairs) = (self.world.recorder.violation(), self.repair().is_some());
+        let (found, repairs) = (self.world.recorder.violation(), H::REPAIRS_ITSELF);
         let limit_ms = self.extended_converge_us() / 1000;
         if let Some(violation) = unmet.and_then(|unmet| unmet.violation(found, repairs, limit_ms)) {
             self.world.recorder.violate(violation);
@@ -169,41 +135,13 @@ impl ProtocolRun {
             .saturating_add(surplus.saturating_mul(round_trip_us))
     }
 
-    /// Members get their snapshots at the same time, so only the longest transfer counts.
     fn extended_converge_us(&self) -> u64 {
-        let transfer_us = self
-            .world
-            .machines
-            .iter()
-            .map(|it| it.member.small_pieces.cost_us)
-            .max();
-        self.converge_us().saturating_add(transfer_us.unwrap_or(0))
-    }
-
-    /// A piece that only the limit `piece_bytes` keeps small costs a round trip.
-    pub(super) fn allow_for_small_piece(&mut self, envelope: &Envelope) {
-        let (Some(Body::Snapshot { offset, data, .. }), Some(limit)) = (
-            envelope.message().map(|it| &it.body),
-            self.world.plan.node.limits.knobs[Knob::PieceBytes as usize],
-        ) else {
-            return;
-        };
-        let (from, to, bytes) = (envelope.sender(), envelope.receiver(), data.len() as u64);
-        let cluster = &self.world.plan.cluster;
-        let unlimited = cluster.append_bytes_max * u64::from(cluster.inflight_max);
-        let round_trip_us =
-            self.world.net.latency_us_max((from, to)) + self.world.net.latency_us_max((to, from));
-        if (u64::from(limit)..unlimited).contains(&bytes) {
-            self.world
-                .machine(to)
-                .member
-                .small_pieces
-                .count(*offset, bytes, round_trip_us);
-        }
+        self.converge_us()
+            .saturating_add(self.hooks.extra_converge_us())
     }
 
     /// Whether this member is healed. Without a core, all are.
-    pub(super) fn is_in_core(&self, id: NodeId) -> bool {
+    pub fn is_in_core(&self, id: NodeId) -> bool {
         self.core.as_ref().is_none_or(|core| core.contains(&id))
     }
 
@@ -213,7 +151,7 @@ impl ProtocolRun {
         let model = self.world.recorder.model();
         let mut core: Vec<NodeId> = self.world.active().collect();
         core.retain(|id| model.is_healthy(*id));
-        if !model.is_quorum(|id| core.contains(&id)) && self.repair().is_some() {
+        if !model.is_quorum(|id| core.contains(&id)) && H::REPAIRS_ITSELF {
             return None;
         }
         let mut candidates = core.clone();
@@ -260,9 +198,11 @@ impl ProtocolRun {
     }
 
     /// A member with a bad disk need not come up again, unless it repairs itself.
-    pub(super) fn must_agree(&self, id: NodeId) -> bool {
+    pub fn must_agree(&self, id: NodeId) -> bool {
         let model = self.world.recorder.model();
-        model.is_member(id) && (model.is_healthy(id) || self.must_repair(id)) && self.is_in_core(id)
+        model.is_member(id)
+            && (model.is_healthy(id) || H::must_repair(self, id))
+            && self.is_in_core(id)
     }
 
     /// The error is the first condition that is not met.
@@ -276,7 +216,7 @@ impl ProtocolRun {
         }
         let leader = self.leader().filter(|_| self.protocol.has_leader);
         if self.protocol.has_leader && leader.is_none() {
-            let explained = members().try_for_each(|member| self.is_repaired(member));
+            let explained = members().try_for_each(|member| H::is_repaired(self, member));
             explained.map_err(|why| format!("no member leads, and {why}"))?;
             return Err("no member leads (a protocol without a leader must set \
                         `Member::HAS_LEADER` to false)"
@@ -301,7 +241,7 @@ impl ProtocolRun {
             let leader = &self.world.machines[leader.0 as usize - 1];
             members().try_for_each(|member| follows(member, leader))?;
         }
-        members().try_for_each(|member| self.is_repaired(member))?;
+        members().try_for_each(|member| H::is_repaired(self, member))?;
         ask(members(), |up| self.factory.converged(up)).map_err(Unmet::from)
     }
 }
@@ -322,16 +262,4 @@ fn follows(member: &Machine, leader: &Machine) -> Result<(), String> {
     } else {
         return Ok(());
     })
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn a_repeated_piece_gains_no_time() {
-        let mut pieces = super::SmallPieces::default();
-        for (offset, cost_us) in [(0, 7), (300, 14), (300, 14), (0, 14), (300, 14), (600, 21)] {
-            pieces.count(offset, 300, 7);
-            assert_eq!(pieces.cost_us, cost_us);
-        }
-    }
 }

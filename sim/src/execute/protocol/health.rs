@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use afterimage_disk::__private::Ailment;
-use afterimage_engine::__private::Knob;
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
+use afterimage_host::knob::Knob;
 
 use super::member_state::Machine;
-use super::{ProtocolEvent, ProtocolRun};
+use super::{Hooks, ProtocolEvent, ProtocolRun};
 use crate::check::Observation;
 use crate::check::available::{CHECKED, Condition, Resources};
 use crate::execute::world::Members;
@@ -19,9 +19,9 @@ use crate::model::trace::TraceEvent;
 /// The approximate size of an entry in a message, without the padding of its value.
 const ENTRY_BYTES: u64 = 128;
 
-impl ProtocolRun {
+impl<H: Hooks> ProtocolRun<H> {
     /// From now on, a healthy majority must answer each call within `deadline_us`.
-    pub(super) fn check_availability(&mut self, deadline_us: u64) {
+    pub fn check_availability(&mut self, deadline_us: u64) {
         let Plan {
             cluster,
             net,
@@ -68,7 +68,7 @@ impl ProtocolRun {
             },
             is_reliable: rates.iter().all(|rate| rate.is_never())
                 && net.latency_us_min == net.latency_us_max,
-            is_engine: !self.protocol.is_foreign,
+            is_engine: !H::IS_FOREIGN,
         };
         self.world.recorder.check_availability(resources);
         self.world
@@ -81,7 +81,7 @@ impl ProtocolRun {
     }
 
     /// Once the faults have ended, `converge.rs` has a stricter goal.
-    pub(super) fn report_condition(&mut self, condition: Condition) {
+    pub fn report_condition(&mut self, condition: Condition) {
         let seen = Observation::Condition(self.world.now_us, &condition);
         if !self.world.is_healed()
             && self.world.recorder.violation().is_none()
@@ -93,7 +93,7 @@ impl ProtocolRun {
     }
 
     /// Call this whenever a fault may have begun. An end that is reported late only delays the check.
-    pub(super) fn report_faults(&mut self) {
+    pub fn report_faults(&mut self) {
         if self.world.recorder.checkers().availability().is_none() {
             return;
         }
@@ -111,14 +111,11 @@ impl ProtocolRun {
     fn sickness(&self, machine: &Machine) -> Option<Ailment> {
         if machine.paused_until_us > self.world.now_us {
             Some(Ailment::Paused)
-        } else if !machine.full_steps.is_empty() && !machine.member.has_enough_space {
+        } else if !machine.full_steps.is_empty() && !self.hooks.has_enough_space(machine.id) {
             Some(Ailment::DiskFull)
         } else if machine.slow_factor() > 1 {
             Some(Ailment::DiskSlow)
-        } else if self
-            .repair()
-            .is_some_and(|it| it.doubt(machine.id).is_some())
-        {
+        } else if H::is_in_repair(self, machine.id) {
             Some(Ailment::BeingRepaired)
         } else if !self.world.recorder.model().is_healthy(machine.id) {
             Some(Ailment::Damaged)
@@ -132,7 +129,7 @@ impl ProtocolRun {
             return;
         }
         self.report_faults();
-        self.compare_full_logs();
+        H::after_timeout(self);
         self.report_condition(Condition::Timeout);
         let Some(availability) = self.world.recorder.checkers().availability() else {
             unreachable!("the first check is queued together with the checker");

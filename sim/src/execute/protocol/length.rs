@@ -2,7 +2,7 @@
 
 use afterimage_disk::__private::allocated_bytes;
 
-use super::ProtocolRun;
+use super::{Hooks, ProtocolRun};
 use crate::execute::watchdog;
 use crate::model::Action;
 use crate::model::report::Refusal;
@@ -20,7 +20,7 @@ pub(super) struct Length {
     events_in_stretch: u64,
 }
 
-impl ProtocolRun {
+impl<H: Hooks> ProtocolRun<H> {
     /// Counts an event. Returns whether the run may go on.
     #[inline]
     pub(super) fn count_event(&mut self) -> bool {

@@ -3,26 +3,18 @@
 
 use std::cell::Cell;
 
-use afterimage_engine::{Host, NodeId};
+use afterimage_host::{Host, NodeId};
 
-use super::ProtocolRun;
 use super::calls::{ProcessEvent, WAKE_US};
-use super::failed_reads::FailedReads;
-use super::member_state::Founding;
 use super::process::{CallResult, Command};
-use super::remedies::is_divergence;
-use crate::check::on_disk::stored;
-use crate::check::repair::RepairFact;
-use crate::check::{DiskDamage, Fact};
+use super::{Hooks, ProtocolRun};
 use crate::execute::recovery_probe::RecoveryProbe;
-use crate::execute::scope::DiskScope;
 use crate::execute::watchdog::{Function, watched};
 use crate::execute::world::{self, Duty, Members, ProcessState};
-use crate::model::blame::{self, Blame};
 use crate::model::member::{Error, Start};
-use crate::model::protocol::Protocol;
 use crate::model::run::Safeguard;
 use crate::model::trace::TraceEvent;
+use crate::model::trace::blame::{self, Blame};
 use crate::panics;
 use crate::rng::hash;
 
@@ -33,10 +25,10 @@ const RESTART_US_MAX: u64 = 500_000;
 /// About one restart in this many is *probed*: its recovery is compared with one on a disk copy.
 const PROBE_EVERY: u64 = 3;
 
-impl ProtocolRun {
+impl<H: Hooks> ProtocolRun<H> {
     /// Starts the process: it begins to open its store. Each start is a new *incarnation*.
     pub(super) fn start_process(&mut self, node: NodeId) {
-        let (protocol, mutant) = (self.protocol, self.world.options.mutant);
+        let mutant = self.world.options.mutant;
         let seed = self.world.plan.seed;
         let now_us = self.world.now_us;
         let honest_cache = self.world.options.safeguard == Some(Safeguard::HonestCache);
@@ -50,7 +42,7 @@ impl ProtocolRun {
             machine.disk.evict();
         }
         machine.member.known_incarnations.clear();
-        machine.member.failed_reads = FailedReads::default();
+
         machine.member.incarnation += 1;
         machine.state = ProcessState::Booting;
         machine.member.cache_misled_open = false;
@@ -72,13 +64,10 @@ impl ProtocolRun {
             fs: crate::model::mutants::wrap(machine.disk.boot(), mutant),
             env: machine.member.env.clone(),
         };
-        machine.member.scope = Self::scope_of(protocol, &host);
-        let may_found = machine.member.founding == Founding::Founds;
-        self.factory.set_may_found(node, may_found);
+        machine.member.scope = H::scope_of(&host);
+
         let start = self.start_parameters(node, host);
-        if incarnation == 1 && start.members.is_empty() {
-            self.tell_repair(node, RepairFact::BeginsEmpty);
-        }
+        H::starts(self, &start);
         // Until the faults end, each boot arms the next power cut that the plan aims at a recovery.
         if !self.world.is_healed()
             && let Some(step_index) = self.world.machine(node).recovery_crashes.pop_front()
@@ -86,12 +75,7 @@ impl ProtocolRun {
             self.world.arm_crash(node, step_index);
         }
         self.record(Some(node), TraceEvent::Boot { incarnation });
-        if !protocol.is_foreign
-            && self.world.recorder.model().node(node).disk_damage == DiskDamage::Silent
-        {
-            let intact = stored::intact(&self.world.machine(node).disk);
-            self.world.recorder.fact(node, Fact::OpensOn(&intact));
-        }
+        H::boots(self, node);
         // The copy is recovered first, because this boot may be interrupted. The checkers compare
         // the next boot that succeeds with it.
         if let Some(probe) = probe {
@@ -99,17 +83,17 @@ impl ProtocolRun {
                 host,
                 ..start.clone()
             };
-            let has_diverged = Cell::new(false);
+            let has_refused = Cell::new(false);
             let recover = async |host: Host| {
-                let scope = Self::scope_of(protocol, &host);
+                let scope = H::scope_of(&host);
                 let recovery = scope.enter(|| self.factory.recover(start_on(host)));
                 let found = scope.around(recovery).await;
-                found.inspect_err(|error| has_diverged.set(is_divergence(error)))
+                found.inspect_err(|error| has_refused.set(H::is_final(error)))
             };
             let reopen = || probe.reopen(&mut self.world.recorder, recover);
             match watched(node, Function::Open, || panics::caught(reopen)) {
-                // That refusal is the right result, and `replace_member` checks it in the real open.
-                Ok(_) if has_diverged.get() && self.has_rightly_stopped(node) => {}
+                // That refusal is the right result, and `Hooks::replaces` checks it in the real open.
+                Ok(_) if has_refused.get() && H::has_rightly_stopped(self, node) => {}
                 Ok(reopened) => self.record(Some(node), reopened),
                 Err(panic) => return self.panicked(node, &panic),
             }
@@ -124,21 +108,11 @@ impl ProtocolRun {
         self.queue_for(node, WAKE_US, ProcessEvent::BootStep);
     }
 
-    fn scope_of(protocol: &Protocol, host: &Host) -> DiskScope {
-        if protocol.is_foreign {
-            DiskScope::of(&host.fs)
-        } else {
-            DiskScope::default()
-        }
-    }
-
     /// A spare, whose ID is above `cluster.nodes`, starts with no members: it joins later.
     fn start_parameters(&self, id: NodeId, host: Host) -> Start {
         Start {
             id,
-            members: if id.0 <= u64::from(self.world.plan.cluster.nodes)
-                && !self.world.machines[id.0 as usize - 1].member.joins()
-            {
+            members: if id.0 <= u64::from(self.world.plan.cluster.nodes) && !self.hooks.joins(id) {
                 self.initial_members().voters
             } else {
                 Vec::new()
@@ -187,9 +161,7 @@ impl ProtocolRun {
         let machine = self.world.machine(node);
         machine.state = ProcessState::Up;
         machine.member.failed_opens = 0;
-        if machine.member.founding == Founding::Founds {
-            machine.member.founding = Founding::KnowsFounders;
-        }
+
         machine.member.open_error = None;
         // A member without background tasks blocks on its disk.
         if tasks == 0 {
@@ -199,7 +171,7 @@ impl ProtocolRun {
         let contents = *inspected.contents.unwrap_or_default();
         // `Some` if reading back found corrupt files. No restart is queued then.
         let died = TraceEvent::died_of(&contents);
-        self.judge_open(node, &contents);
+        H::opens(self, node, &contents);
         self.record(Some(node), TraceEvent::Up(contents));
         if let Some(died) = died {
             world::end_process(self, node, died);
@@ -216,7 +188,7 @@ impl ProtocolRun {
     /// Ends the process. It is started again later, unless it can't repair its damaged files.
     fn open_failed(&mut self, node: NodeId, error: &Error) {
         self.take_records(node, None);
-        if self.replace_member(node, error) {
+        if H::replaces(self, node, error) {
             return;
         }
         let blame = match Blame::of(&**error) {
@@ -226,7 +198,7 @@ impl ProtocolRun {
         };
         world::end_process(self, node, blame::open_failed(&**error, blame));
         self.world.machine(node).member.open_error = Some(error.to_string());
-        if blame == Blame::Corruption && self.repair().is_none() {
+        if blame == Blame::Corruption && !H::REPAIRS_ITSELF {
             return; // The next open would fail in the same way: the disk must be replaced.
         }
         let machine = self.world.machine(node);
@@ -237,11 +209,11 @@ impl ProtocolRun {
 
     /// The process ended by itself, for example after a failed sync or a failed read. The disk's
     /// cache survives, and the process is started again.
-    pub(super) fn died(&mut self, node: NodeId, error: &Error) {
-        if self.replace_member(node, error) {
+    pub fn died(&mut self, node: NodeId, error: &Error) {
+        if H::replaces(self, node, error) {
             return;
         }
-        self.judge_end(node);
+        H::dies(self, node);
         world::end_process(self, node, blame::died(&**error));
         self.world.boot_in(node, RESTART_US);
     }

@@ -1,11 +1,10 @@
 //! Carries messages between members. `send` asks the network (`world/net.rs`) for a message's
 //! *fate* (whether and when it arrives) and queues it. The event loop then calls `deliver`.
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
-use super::{ProtocolEvent, ProtocolRun};
+use super::{Hooks, ProtocolEvent, ProtocolRun};
 use crate::check::available::Condition;
-use crate::check::repair::Word;
 use crate::execute::world::{self, Fate, Link, Members};
 use crate::model::member::erased::AnyMessage;
 use crate::model::member::{Claim, Input, Sent};
@@ -19,7 +18,7 @@ const DISCONNECTED: &str = "disconnected";
 
 /// A message on its way.
 #[derive(Debug)]
-pub(super) struct Mail {
+pub struct Mail<N> {
     pub from: NodeId,
     pub to: NodeId,
     pub message: AnyMessage,
@@ -29,18 +28,18 @@ pub(super) struct Mail {
     from_incarnation: u64,
     /// The receiver's incarnation, as far as the sender knew it.
     to_incarnation: Option<u64>,
-    /// What the sender had voted for and acknowledged by then.
-    word: Word,
+    /// See [`Hooks::Note`].
+    note: N,
 }
 
-impl Mail {
+impl<N> Mail<N> {
     pub fn kind(&self) -> &'static str {
         self.message.kind()
     }
 }
 
-impl ProtocolRun {
-    pub(super) fn send(&mut self, from: NodeId, to: NodeId, message: AnyMessage) {
+impl<H: Hooks> ProtocolRun<H> {
+    pub fn send(&mut self, from: NodeId, to: NodeId, message: AnyMessage) {
         let kind = message.kind();
         let sent = Sent {
             from,
@@ -49,7 +48,7 @@ impl ProtocolRun {
             claim: self.claim(from, to, &message),
         };
         let number = self.world.recorder.next_message_number();
-        self.observe_send(from, &message);
+        H::sends(self, from, &message);
         self.world.recorder.annotate(About::Message(number));
         self.record(Some(from), TraceEvent::Sent(sent));
         // Also drawn if the link is cut, so that a cut does not change the fates of later messages.
@@ -88,7 +87,7 @@ impl ProtocolRun {
         let Some(delay) = fate.delay_us else {
             return; // dropped
         };
-        let word = self.judge_send((from, to), delay);
+        let note = H::note_for(self, (from, to), delay);
         let sender = self.world.machine(from);
         let from_incarnation = sender.member.incarnation;
         let to_incarnation = sender.member.known_incarnations.get(&to).copied();
@@ -100,7 +99,7 @@ impl ProtocolRun {
                 number,
                 from_incarnation,
                 to_incarnation,
-                word,
+                note,
             };
             if self.protocol.ordered {
                 self.send_in_order(delay, mail);
@@ -130,7 +129,7 @@ impl ProtocolRun {
         }
     }
 
-    pub(super) fn drop_disconnected(&mut self, mail: &Mail) {
+    pub(super) fn drop_disconnected(&mut self, mail: &Mail<H::Note>) {
         world::record_drop(
             self,
             mail.number,
@@ -141,7 +140,7 @@ impl ProtocolRun {
     }
 
     /// Returns whether the message arrived.
-    pub(super) fn deliver(&mut self, mail: Mail) -> bool {
+    pub(super) fn deliver(&mut self, mail: Mail<H::Note>) -> bool {
         let (from, to, message) = (mail.from, mail.to, mail.message);
         let kind = message.kind();
         let incarnation = self.world.machine(to).member.incarnation;
@@ -169,7 +168,7 @@ impl ProtocolRun {
             .known_incarnations
             .insert(from, mail.from_incarnation);
         let claim = self.claim(from, to, &message);
-        let claim = self.judge_delivery((from, to), (mail.word, mail.number), &message, claim);
+        let claim = H::delivers(self, (from, to), (mail.note, mail.number), &message, claim);
         self.world.recorder.annotate(About::Message(mail.number));
         self.record(Some(to), TraceEvent::Delivered { from, kind, claim });
         self.handle(to, Input::Message { from, message });

@@ -1,70 +1,64 @@
-//! Runs the members of a protocol: the engine, or a user's. A member's process is a value that the
+//! Runs the members of a protocol, to which [`Hooks`] add what is special about them.
+//! A member's process is a value that the
 //! simulator calls, and a kill drops it. After the faults, the members must *converge* on one state.
 
 mod calls;
 mod clients;
 mod connections;
 mod converge;
-mod failed_reads;
-mod forks;
+
 mod health;
-mod lag;
+mod hooks;
+
 mod length;
 mod lifecycle;
-mod losses;
+
 mod mail;
 mod member_state;
 mod observe;
 mod operator;
 mod own_rules;
 mod process;
-mod remedies;
-mod repair;
-mod small_disks;
 mod steps;
-#[cfg(test)]
-mod tests;
-mod waste;
+mod user;
 
-use std::collections::BTreeMap;
 use std::mem;
 
-use afterimage_disk::__private::Callers;
-use afterimage_engine::{Event, Index, Membership, NodeId};
+use afterimage_host::{Event, Membership, NodeId};
 
 use self::calls::ProcessEvent;
 use self::clients::{Client, ClientEvent};
 use self::connections::Streams;
 use self::length::Length;
-use self::losses::Backup;
 use self::mail::Mail;
-use self::member_state::{Machine, MemberState};
 use self::operator::PendingAsk;
-use self::small_disks::SpaceNeed;
 use crate::check::all::Checkers;
-use crate::check::available::DEADLINE_TIMEOUTS;
-use crate::check::repair::RepairCheck;
 use crate::disk::OpRecord;
-use crate::execute::engine::READ_TASK;
 use crate::execute::recorder::Recorder;
 use crate::execute::states::Watch;
 use crate::execute::world::{self, Filter, Link, Members, SimEvent, Stop, Traits, Woken, World};
 use crate::model::member::erased::{AnyInvariant, AnyOut, MemberFactory};
-use crate::model::memory::{RunMemory, TraceSink};
-use crate::model::plan::{Heal, Naming, NodeSetup, timeout_us};
+use crate::model::memory::RunMemory;
+use crate::model::plan::{Heal, Naming};
 use crate::model::protocol::Protocol;
 use crate::model::run::RunOptions;
 use crate::model::step_note::StepNote;
 use crate::model::trace::{Style, TraceEvent};
-use crate::model::verdict::Verdict;
 use crate::model::{Action, Plan, RunReport};
+
+pub use self::calls::WAKE_US;
+pub use self::clients::LAST_WRITERS;
+pub use self::hooks::Hooks;
+pub use self::member_state::{Machine, MemberState};
+pub use self::process::{CallResult, Process};
+pub use self::user::UserProtocol;
 
 const CLIENTS_START_US: u64 = 100_000;
 
 /// An event of the members or their clients in the world's queue.
 #[derive(Debug)]
-enum ProtocolEvent {
-    Deliver(Mail),
+pub enum ProtocolEvent<N> {
+    Deliver(Mail<N>),
     /// The next message or notice of a connection arrives.
     Receive(Link),
     Connect,
@@ -83,7 +77,7 @@ enum ProtocolEvent {
     CheckConverged,
 }
 
-impl ProtocolEvent {
+impl<N> ProtocolEvent<N> {
     /// The machine that handles this event, and delays it while it is paused or busy.
     fn machine(&self) -> Option<NodeId> {
         match self {
@@ -101,24 +95,22 @@ impl ProtocolEvent {
     }
 }
 
-struct ProtocolRun {
-    protocol: &'static Protocol,
+/// One run of a cluster.
+pub struct ProtocolRun<H: Hooks> {
+    protocol: Protocol,
     factory: Box<dyn MemberFactory>,
     invariant: Option<AnyInvariant>,
-    setup: NodeSetup,
-    checks_causes: bool,
-    world: World<Self>,
-    streams: Streams,
+    pub hooks: H,
+    pub world: World<Self>,
+    streams: Streams<H::Note>,
     clients: Vec<Client>,
-    /// By the ID of their step.
-    backups: BTreeMap<u32, Backup>,
+
     /// Only in a search.
     states: Option<Box<Watch>>,
-    /// What members showed as kept when the operator accepted a loss, although part of it had no copy.
-    outdated_outlooks: BTreeMap<NodeId, Index>,
+
     /// With `Heal::Core`, the minimal quorum that is healed and must converge alone. `None`: all.
-    core: Option<Vec<NodeId>>,
-    space_need: SpaceNeed,
+    pub core: Option<Vec<NodeId>>,
+
     length: Length,
     /// Buffers for what a call of a member produces. They are empty between calls, and reused.
     events: Vec<Event>,
@@ -126,58 +118,9 @@ struct ProtocolRun {
     out: AnyOut,
 }
 
-/// Carries out `plan` on this thread. With a deadline, a healthy majority of a user's members must
-/// answer each call within it, also during the faults. The engine has a deadline of its own.
-pub(crate) fn run_cluster(
-    protocol: &'static Protocol,
-    plan: &Plan,
-    options: &RunOptions,
-    deadline_us: Option<u64>,
-    collects_states: bool,
-    memory: RunMemory,
-    sink: Option<&TraceSink>,
-) -> RunReport {
-    let (setup, deadline_us) = if protocol.is_foreign {
-        (NodeSetup::default(), deadline_us)
-    } else {
-        // `--unbounded` heals nobody, and checks safety alone.
-        let must_serve = plan.cluster.heal != Heal::Nobody;
-        (
-            plan.node,
-            must_serve.then(|| DEADLINE_TIMEOUTS * timeout_us(plan)),
-        )
-    };
-    // If a bug is planted in the engine, it is active as long as this guard lives.
-    let _mutant_guard = options.mutant.and_then(|mutant| mutant.broken());
-    let _limits = setup.limits.apply();
-    let run = |checks_causes, sink: Option<&TraceSink>| {
-        let mut run = ProtocolRun::new(protocol, plan, options, setup, checks_causes, memory);
-        run.world.limit_trace(sink);
-        if let Some(deadline_us) = deadline_us {
-            run.check_availability(deadline_us);
-        }
-        run.states = collects_states.then(Box::default);
-        world::run(&mut run);
-        run.go_on_outside_fault_model();
-        run.report()
-    };
-    if protocol.is_foreign {
-        return run(false, sink);
-    }
-    run(true, sink).or_harm(|| {
-        // The second run counts only if it fails, so its text must not reach the sink before that.
-        let discard: TraceSink = std::sync::Arc::new(|_, _| {});
-        let harm = run(false, sink.and(Some(&discard)));
-        if matches!(harm.verdict, Verdict::Fail(_)) && harm.omitted_events() > 0 {
-            return run(false, sink);
-        }
-        harm
-    })
-}
-
-impl Members for ProtocolRun {
+impl<H: Hooks> Members for ProtocolRun<H> {
     type PerMachine = MemberState;
-    type Event = ProtocolEvent;
+    type Event = ProtocolEvent<H::Note>;
 
     fn world(&self) -> &World<Self> {
         &self.world
@@ -187,7 +130,7 @@ impl Members for ProtocolRun {
         &mut self.world
     }
 
-    fn message_of(event: &ProtocolEvent) -> Option<(Link, &'static str)> {
+    fn message_of(event: &Self::Event) -> Option<(Link, &'static str)> {
         match event {
             ProtocolEvent::Deliver(mail) => Some(((mail.from, mail.to), mail.kind())),
             _ => None,
@@ -203,7 +146,7 @@ impl Members for ProtocolRun {
         }
     }
 
-    fn handle(&mut self, event: ProtocolEvent) {
+    fn handle(&mut self, event: Self::Event) {
         if let Some(node) = event.machine()
             && let Some(until_us) = self.blocked_until_us(node)
         {
@@ -225,12 +168,7 @@ impl Members for ProtocolRun {
             ProtocolEvent::Client { index, event } => self.handle_client(index, event),
             ProtocolEvent::Ask(pending) => self.attempt_ask(pending),
             ProtocolEvent::CheckAvailable => self.check_available(),
-            ProtocolEvent::CheckConverged if self.has_left_fault_model() => {
-                self.world.is_finished |= self.is_fork_over();
-                // The queue must not run empty.
-                self.world
-                    .queue_in(timeout_us(&self.world.plan), ProtocolEvent::CheckConverged);
-            }
+            ProtocolEvent::CheckConverged if H::checks_convergence_itself(self) => {}
             ProtocolEvent::CheckConverged => self.check_converged(),
         }
     }
@@ -296,7 +234,7 @@ impl Members for ProtocolRun {
         let member = &mut self.world.machine(node).member;
         let busy_until_us = member.busy_until_us;
         member.busy_until_us = end_us(busy_until_us);
-        let waits_for_disk = |due_us: u64, event: &ProtocolEvent| match event {
+        let waits_for_disk = |due_us: u64, event: &Self::Event| match event {
             _ if due_us == busy_until_us && event.machine() == Some(node) => true,
             ProtocolEvent::Process(of, _, event) => {
                 *of == node && !matches!(event, ProcessEvent::Tick)
@@ -318,11 +256,11 @@ impl Members for ProtocolRun {
     }
 
     fn back_up(&mut self, step_id: u32) {
-        self.copy_disks(step_id);
+        H::back_up(self, step_id);
     }
 
     fn note_held(&mut self, link: Link, held_us: u64) {
-        self.judge_send(link, held_us);
+        H::note_for(self, link, held_us);
     }
 
     fn release_held(&mut self, hold: &Filter, sooner: &dyn Fn(u64) -> u64) {
@@ -330,8 +268,10 @@ impl Members for ProtocolRun {
             SimEvent::Own(ProtocolEvent::Receive(link)) if hold.links.contains(link) => {
                 sooner(due_us)
             }
-            SimEvent::Own(ProtocolEvent::Process(node, _, ProcessEvent::TaskStep(READ_TASK)))
-                if due_us == hold.until_us && hold.holds_reads_of(*node) =>
+            SimEvent::Own(ProtocolEvent::Process(node, _, ProcessEvent::TaskStep(task)))
+                if Some(*task) == H::READ_TASK
+                    && due_us == hold.until_us
+                    && hold.holds_reads_of(*node) =>
             {
                 sooner(due_us)
             }
@@ -352,37 +292,22 @@ impl Members for ProtocolRun {
     }
 }
 
-impl ProtocolRun {
+impl<H: Hooks> ProtocolRun<H> {
     /// A run whose members are about to boot.
-    fn new(
-        protocol: &'static Protocol,
+    pub fn new(
+        protocol: Protocol,
+        factory: Box<dyn MemberFactory>,
+        hooks: H,
+        checkers: Checkers,
         plan: &Plan,
         options: &RunOptions,
-        setup: NodeSetup,
-        checks_causes: bool,
         memory: RunMemory,
     ) -> Self {
-        let mut checkers = if protocol.has_leader {
-            Checkers::of_a_cluster()
-        } else {
-            Checkers::of_a_leaderless_cluster()
-        };
-        if checks_causes || protocol.keeps_client_contract {
-            checkers.check_contract();
-        }
-        if checks_causes {
-            checkers.check_evidence();
-            checkers.check_damage_causes();
-        }
-        if !protocol.is_foreign {
-            checkers.check_repair(RepairCheck::new(plan.cluster.election_ticks.into()));
-        }
         let traits = Traits {
-            is_foreign: protocol.is_foreign,
+            is_foreign: H::IS_FOREIGN,
             naming: Naming::Messages,
             waits_extend_plan: false,
         };
-        let factory = (protocol.factory)(setup);
         let recorder = Recorder::new(options, Style::CLUSTER, checkers);
         let member_of = |id| MemberState::new(plan, id);
         let writers = u64::from(plan.workload.clients);
@@ -390,18 +315,17 @@ impl ProtocolRun {
             protocol,
             invariant: factory.invariant(),
             factory,
-            setup,
-            checks_causes,
+            hooks,
             world: World::new(traits, recorder, plan, options, memory, member_of),
             streams: Streams::new(),
             clients: (1..=writers + u64::from(plan.workload.readers))
                 .map(|id| Client::new(plan.seed, id, id > writers))
                 .collect(),
-            backups: BTreeMap::new(),
+
             states: None,
-            outdated_outlooks: BTreeMap::new(),
+
             core: None,
-            space_need: SpaceNeed::default(),
+
             length: Length::default(),
             events: Vec::new(),
             ops: Vec::new(),
@@ -412,18 +336,6 @@ impl ProtocolRun {
     }
 
     fn start(&mut self) {
-        if let Some(walkthrough) = self.world.recorder.walkthrough() {
-            for machine in self
-                .world
-                .machines
-                .iter()
-                .filter(|_| self.protocol.is_foreign)
-            {
-                walkthrough
-                    .callers
-                    .push((machine.id, Callers::of(&machine.disk)));
-            }
-        }
         self.record(None, TraceEvent::Members(self.initial_members()));
         // Steps are queued before the boots, so that a step at time 0 precedes them.
         self.world.queue_steps(/* from */ 0);
@@ -442,23 +354,23 @@ impl ProtocolRun {
         self.world.queue.push(heal_us, SimEvent::Heal);
     }
 
-    fn report(mut self) -> RunReport {
+    /// From now on, the abstract states of the run are collected for a search.
+    pub fn collect_states(&mut self) {
+        self.states = Some(Box::default());
+    }
+
+    pub fn collects_states(&self) -> bool {
+        self.states.is_some()
+    }
+
+    pub fn report(mut self) -> RunReport {
         if let Some(refusal) = self.world.refusal.take()
             && self.world.recorder.violation().is_none()
         {
             return RunReport::refused(self.world.plan, refusal);
         }
         self.world.recorder.raise("queue", self.world.queue_len_max); // one of the maxima in the report
-        let checkers = self.world.recorder.checkers();
-        let skipped = [
-            ("availability", checkers.availability().is_none()),
-            ("convergence", self.world.plan.cluster.heal == Heal::Nobody),
-        ];
-        let unchecked = skipped
-            .iter()
-            .filter(|(_, is_skipped)| *is_skipped && !self.protocol.is_foreign);
         RunReport {
-            unchecked: unchecked.map(|(name, _)| *name).collect(),
             reached: self.states.map(|it| it.reached).unwrap_or_default(),
             ..self
                 .world
@@ -476,25 +388,6 @@ impl ProtocolRun {
 
     fn initial_members(&self) -> Membership {
         Membership::of((1..=u64::from(self.world.plan.cluster.nodes)).map(NodeId))
-    }
-
-    /// If no protocol could have prevented the run's violation, the forks must still stay apart.
-    fn go_on_outside_fault_model(&mut self) {
-        if !self.world.plan.may_lose_data_silently() {
-            return;
-        }
-        let violation = self
-            .world
-            .recorder
-            .violation()
-            .filter(|_| !self.world.recorder.is_overruled());
-        let excuse =
-            (self.repair().zip(violation)).and_then(|(check, violation)| check.excuse(violation));
-        if let Some(act) = excuse.cloned()
-            && self.watch_forks(&act)
-        {
-            self.world.recorder.leave_fault_model(act.cause, &act.what);
-        }
     }
 
     /// Until when the machine handles no events, because it is paused or waits for its disk. The

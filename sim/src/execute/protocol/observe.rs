@@ -1,33 +1,18 @@
-//! Shows the checkers and the search what no record has: the contents of messages, each request and
+//! Shows the checkers and the search what no record has: each request and
 //! reply at a member, and the members' states.
 
-use std::any::Any;
+use afterimage_host::{NodeId, Reply, Request};
 
-use afterimage_engine::__private::take_branch;
-use afterimage_engine::NodeId;
-use afterimage_engine::node::{Reply, Request};
-
-use super::ProtocolRun;
 use super::process::Process;
+use super::{Hooks, ProtocolRun};
 use crate::check::Fact;
 use crate::execute::states::{Seen, Trigger};
 use crate::execute::world::Members;
-use crate::model::member::erased::AnyMessage;
 use crate::model::reached::Moment;
 use crate::model::trace::{Record, TraceEvent};
 use crate::model::walkthrough::events::About;
 
-impl ProtocolRun {
-    #[inline]
-    pub(super) fn observe_send(&mut self, from: NodeId, message: &AnyMessage) {
-        if let Some(envelope) = (&**message as &dyn Any).downcast_ref() {
-            self.world.recorder.fact(from, Fact::Sends(envelope));
-            if self.world.is_healed() {
-                self.allow_for_small_piece(envelope);
-            }
-        }
-    }
-
+impl<H: Hooks> ProtocolRun<H> {
     pub(super) fn observe_request(&mut self, node: NodeId, request: &Request) {
         self.world.recorder.fact(node, Fact::Request(request));
         self.note_state(node, Trigger::Request(request.kind));
@@ -57,11 +42,9 @@ impl ProtocolRun {
         }
     }
 
-    /// Notes the defensive branches that the last call of this member has taken.
-    pub(super) fn observe_branches(&mut self, node: NodeId) {
-        while let Some(name) = take_branch() {
-            self.note_state(node, Trigger::Branch(name));
-        }
+    /// Notes for a search that the last call of this member has taken a defensive branch.
+    pub fn note_branch(&mut self, node: NodeId, name: &'static str) {
+        self.note_state(node, Trigger::Branch(name));
     }
 
     fn note_state(&mut self, node: NodeId, trigger: Trigger) {

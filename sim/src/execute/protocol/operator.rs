@@ -8,12 +8,12 @@
 //! To keep a quorum it consults `recorder.model()`, the checkers' view of all nodes. There,
 //! `members` is the newest committed membership, and *healthy* means that a disk has no damage.
 
-use afterimage_engine::raft::{Change, Refused};
-use afterimage_engine::{Membership, NodeId};
+use afterimage_host::raft::{Change, Refused};
+use afterimage_host::{Membership, NodeId};
 
 use super::process::Command;
 use super::steps::TOO_FEW;
-use super::{ProtocolEvent, ProtocolRun};
+use super::{Hooks, ProtocolEvent, ProtocolRun};
 use crate::check::DISK_LOST;
 use crate::check::available::Condition;
 use crate::execute::world::{self, Duty, Members, ProcessState};
@@ -29,7 +29,7 @@ const RETRY_US: u64 = 40_000;
 
 /// An [`Action::Ask`] that has begun.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct PendingAsk {
+pub struct PendingAsk {
     step_id: u32,
     ask: Ask,
     node: NodeId,
@@ -67,7 +67,7 @@ enum Attempt {
     Over(StepNote),
 }
 
-impl ProtocolRun {
+impl<H: Hooks> ProtocolRun<H> {
     pub(super) fn begin_ask(&mut self, step_index: usize, ask: Ask, node: NodeId) -> StepNote {
         let Action::Ask { for_ms, stop, .. } = self.world.plan.steps[step_index].action else {
             unreachable!("the step is an `Ask`");
@@ -156,9 +156,10 @@ impl ProtocolRun {
         let operate = match pending.ask {
             Ask::AddLearner => Operate::Change(Change::AddLearner(node)),
             Ask::Promote if !self.may_promote(node) => {
-                return match self.repair() {
-                    Some(_) => Attempt::Failed, // Until it has repaired itself.
-                    None => Attempt::Over(pending.given_up(Some("a bad disk"))),
+                return if H::REPAIRS_ITSELF {
+                    Attempt::Failed // Until it has repaired itself.
+                } else {
+                    Attempt::Over(pending.given_up(Some("a bad disk")))
                 };
             }
             Ask::Promote => Operate::Change(Change::Promote(node)),
@@ -251,7 +252,7 @@ impl ProtocolRun {
             others().filter(|id| model.is_healthy(**id)).count() * 2 > others().count() + 1
         };
         model.is_healthy(node)
-            || (self.repair().is_some() && model.members.as_ref().is_some_and(has_majority))
+            || (H::REPAIRS_ITSELF && model.members.as_ref().is_some_and(has_majority))
     }
 
     /// Whether a majority of the voters has healthy disks, both with and without this node.

@@ -1,17 +1,17 @@
 //! Checks the rules that a protocol states itself, over the states of its members:
 //! `Member::invariant` and `Member::converged`.
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
-use super::ProtocolRun;
 use super::calls::panic_in_words;
 use super::member_state::Machine;
 use super::process::Process;
+use super::{Hooks, ProtocolRun};
 use crate::check::own_invariant;
 use crate::model::member::erased::AnyMembers;
 use crate::panics;
 
-impl ProtocolRun {
+impl<H: Hooks> ProtocolRun<H> {
     /// Called after each call of `node` that it has survived.
     pub(super) fn check_invariant(&mut self, node: NodeId) {
         let Some(invariant) = &mut self.invariant else {

@@ -3,7 +3,7 @@
 
 use std::task::{Context, Poll, Waker};
 
-use afterimage_engine::{NodeId, Step};
+use afterimage_host::{NodeId, Step};
 
 use crate::execute::watchdog::Function;
 use crate::model::member::erased::{
@@ -46,10 +46,10 @@ impl Command {
 }
 
 #[derive(Default)]
-pub(super) struct CallResult {
+pub struct CallResult {
     pub error: Option<Error>,
     pub panic: Option<String>,
-    pub outputs: Vec<Output<AnyMessage>>,
+    pub(super) outputs: Vec<Output<AnyMessage>>,
     /// The background task can't go on for now, for example because the disk is full.
     pub is_stalled: bool,
     /// This and `answer` are boxed, because few calls have them, and every call's result is moved.
@@ -61,7 +61,7 @@ pub(super) struct CallResult {
     pub has_work: [bool; TASKS_MAX],
 }
 
-pub(super) enum Process {
+pub enum Process {
     Off,
     /// It recovers its store. Each poll does about one file operation.
     Opening(Recovery<Box<dyn AnyMember>>),
@@ -71,7 +71,7 @@ pub(super) enum Process {
 impl Process {
     /// Carries out a command. A panic is caught and reported in the outcome. `out` is an empty
     /// buffer, which moves into the outcome if the member has outputs.
-    pub fn call(
+    pub(super) fn call(
         &mut self,
         factory: &dyn MemberFactory,
         command: Command,

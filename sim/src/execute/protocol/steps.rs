@@ -1,12 +1,10 @@
 //! Carries out the steps of a plan that need to know the members' files, phases or clients.
 
-use afterimage_engine::{Event, NodeId};
+use afterimage_host::{Event, NodeId};
 
-use super::ProtocolRun;
+use super::{Hooks, ProtocolRun};
 use crate::disk::Damage;
 use crate::execute::world::{Filter, Members};
-use crate::generate::capacity::Needs;
-use crate::generate::{DENSE, REPAIR};
 use crate::model::plan::{CountFrom, Handling, Heal, MessageKind};
 use crate::model::step_note::StepNote::{self, Done, Skipped};
 use crate::model::trace::TraceEvent;
@@ -15,17 +13,13 @@ use crate::model::{Action, Target};
 /// The reason for skipping a step that would leave no quorum of voters with healthy disks.
 pub(super) const TOO_FEW: &str = "too few healthy voters";
 
-impl ProtocolRun {
+impl<H: Hooks> ProtocolRun<H> {
     /// `None` if the world is to carry out the step.
     pub(super) fn apply_to_member(&mut self, node: NodeId, step_index: usize) -> Option<StepNote> {
+        if let Some(note) = H::take_step_on(self, node, step_index) {
+            return Some(note);
+        }
         Some(match self.world.plan.steps[step_index].action.clone() {
-            Action::Full { bytes, .. } => {
-                let (needs, is_foreign) = (Needs::of(&self.world.plan), self.protocol.is_foreign);
-                let machine = self.world.machine(node);
-                machine.member.has_enough_space =
-                    !is_foreign && needs.are_met(&machine.disk, bytes);
-                return None;
-            }
             Action::Evict { .. } => {
                 let machine = self.world.machine(node);
                 let cache_differed = machine.disk.evict();
@@ -37,10 +31,7 @@ impl ProtocolRun {
                 Done(format!("n{node}: cache evicted"))
             }
             Action::Damage { damage, .. } => self.damage(step_index, node, &damage),
-            Action::LoseData { loss, down_ms, .. } => {
-                self.world.boot_in(node, down_ms * 1000);
-                self.lose_data(step_index, node, loss)
-            }
+            Action::LoseData { .. } => Skipped("only for a cluster of the engine".to_owned()),
             Action::Ask { ask, .. } => self.begin_ask(step_index, ask, node),
             Action::LoseDisk { .. } => self.lose_disk(node),
             _ => return None,
@@ -48,12 +39,11 @@ impl ProtocolRun {
     }
 
     /// The note of a step that must not damage this member's disk.
-    pub(super) fn refuse_damage(&self, node: NodeId) -> Option<StepNote> {
+    pub fn refuse_damage(&self, node: NodeId) -> Option<StepNote> {
         // A cluster that must converge needs a quorum of good disks. The plan leaves one if the
-        // members are fixed. With spares they change, so it is checked here. The scenario `repair`
-        // is about the clusters that have none, and `dense` does not avoid them.
-        let may_wait = [REPAIR, DENSE].contains(&self.world.plan.scenario.as_str());
-        let must_converge = self.world.plan.cluster.heal != Heal::Nobody && !may_wait;
+        // members are fixed. With spares they change, so it is checked here.
+        let must_converge =
+            self.world.plan.cluster.heal != Heal::Nobody && !H::may_lose_quorum(self);
         let members_change = self.world.plan.cluster.spares > 0;
         let is_healthy = self.world.recorder.model().is_healthy(node);
         (must_converge && members_change && is_healthy && !self.may_lose(node))
@@ -65,7 +55,7 @@ impl ProtocolRun {
         if let Some(note) = self.refuse_damage(node) {
             return note;
         }
-        let Some(damage) = self.damage_disk(node, damage, draw) else {
+        let Some(damage) = H::damage_disk(self, node, damage, draw) else {
             return Skipped("nothing to damage".to_owned());
         };
         let kind = damage.kind.observed();

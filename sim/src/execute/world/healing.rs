@@ -1,6 +1,6 @@
 //! The parts of the end of the faults that are the same for all members.
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::holds::release;
 use super::net::Link;

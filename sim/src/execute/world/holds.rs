@@ -1,7 +1,7 @@
 //! Carries out the plan's `hold` steps. A held message is queued for the end of its step, plus its
 //! usual latency, and is moved if the step ends sooner.
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::net::{Fate, Filter, Link};
 use super::{Members, World};

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use crate::disk::SimFs;
 use crate::model::Plan;

@@ -4,7 +4,7 @@
 //! functions of the world that may stop a member or add a record call it back through this trait.
 
 use afterimage_disk::__private::FateRow;
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::World;
 use super::net::{Filter, Link};

@@ -22,7 +22,7 @@ mod queue;
 mod schedule;
 mod traffic;
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 pub use self::healing::{heal_machine, heal_network, restart_if_needed};
 pub use self::machine::{Duty, Machine, ProcessState};
@@ -93,7 +93,7 @@ pub fn run(members: &mut impl Members) {
     });
 }
 
-pub(crate) fn run_while<M: Members>(members: &mut M, goes_on: impl Fn(&M) -> bool) {
+pub fn run_while<M: Members>(members: &mut M, goes_on: impl Fn(&M) -> bool) {
     while members.world().refusal.is_none() && goes_on(members) {
         match members.wake() {
             Woken::Nobody => {}
@@ -110,7 +110,7 @@ pub(crate) fn run_while<M: Members>(members: &mut M, goes_on: impl Fn(&M) -> boo
     }
 }
 
-pub(crate) fn dispatch<M: Members>(members: &mut M, event: SimEvent<M::Event>) {
+pub fn dispatch<M: Members>(members: &mut M, event: SimEvent<M::Event>) {
     match event {
         SimEvent::Own(event) => return members.handle(event),
         SimEvent::Boot(node) => return members.boot(node),

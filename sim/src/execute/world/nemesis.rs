@@ -7,7 +7,7 @@
 //! Each step returns a *note* for the trace: what it did, or why it was skipped. The more complex
 //! steps are implemented in `partitions.rs` and `power_cuts.rs`, or by the members.
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::healing::speed_up_disk;
 use super::holds::release;

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use crate::model::plan::{Handling, MessageKind, Naming, Net};
 use crate::rng::{Ratio, hash};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::holds::hold_in_flight;
 use super::nemesis::Followup;

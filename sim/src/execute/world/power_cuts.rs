@@ -5,7 +5,7 @@
 //! The members' implementation sees that the cut has fired, and calls `cut_power`.
 
 use afterimage_disk::__private::power_cut_with_rows;
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::{Members, Stop, World};
 use crate::disk::{CrashTrigger, Fates, Keep};

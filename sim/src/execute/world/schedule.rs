@@ -2,7 +2,7 @@
 //! `await` steps. Each holds back all later steps until a member reaches a *milestone*, such as
 //! becoming leader. So the steps happen in the same order whatever the latencies are.
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::nemesis::Followup;
 use super::{Members, SimEvent, World, record_step};

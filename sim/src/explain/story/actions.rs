@@ -1,6 +1,6 @@
 //! Says in words what a node did in one event, and nothing about why.
 
-use afterimage_engine::{Event, Index};
+use afterimage_host::{Event, Index};
 
 use super::history::{EventIndex, History};
 use super::{Note, Tone};

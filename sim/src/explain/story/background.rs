@@ -1,6 +1,6 @@
 //! Describes where a node has its state from. These notes blame nothing.
 
-use afterimage_engine::{Event, NodeId};
+use afterimage_host::{Event, NodeId};
 
 use super::actions::action_note;
 use super::history::{EventIndex, Events, History};

@@ -1,7 +1,7 @@
 //! The explanation that every rule gets unless a cause is proved: the checker's own message, the
 //! events that concern what it names, and the node's last actions. It blames nothing.
 
-use afterimage_engine::{Event, NodeId};
+use afterimage_host::{Event, NodeId};
 
 use super::actions::action_note;
 use super::commits::commit_notes;

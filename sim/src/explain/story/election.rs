@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_engine::{Event, NodeId, Role, Term, Why};
+use afterimage_host::{Event, NodeId, Role, Term, Why};
 
 use super::history::{EventIndex, Events, History};
 use super::words::names;

@@ -1,7 +1,7 @@
 //! What a reader needs to find a cause that no explanation has proved: the rule, the plan, the state
 //! of each node, and the last lines of the failing node's trace. Nothing here depends on the rule.
 
-use afterimage_engine::{Event, Index, NodeId};
+use afterimage_host::{Event, Index, NodeId};
 use serde::Serialize;
 
 use super::context::subject;

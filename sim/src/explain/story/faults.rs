@@ -3,7 +3,7 @@
 //! store.
 
 use afterimage_disk::__private::FateRow;
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::history::{EventIndex, Events, History, power_cut};
 use super::words::names;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use afterimage_engine::{Event, Index, NodeId, Term};
+use afterimage_host::{Event, Index, NodeId, Term};
 
 use super::log::Log;
 use crate::check::DiskDamage;

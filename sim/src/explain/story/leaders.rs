@@ -1,7 +1,7 @@
 //! Explains failed runs in which an election went wrong: two leaders of one term, a vote for an
 //! outdated log, or a leader without a committed entry.
 
-use afterimage_engine::{Event, NodeId, Term};
+use afterimage_host::{Event, NodeId, Term};
 
 use super::commits::commit_notes;
 use super::election::{Election, candidacy_at, candidacy_note, election_notes, forbidden_vote};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use afterimage_engine::{EntryId, Event, HardState, Index, Term};
+use afterimage_host::{EntryId, Event, HardState, Index, Term};
 
 use crate::model::trace::names::{EntryName, entry_names};
 use crate::model::trace::shown::Shown;

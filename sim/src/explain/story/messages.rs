@@ -1,7 +1,7 @@
 //! The events behind a forbidden message. Messages of all protocols are seen as their [`Claim`]: what
 //! they say about the sender's term, vote or log.
 
-use afterimage_engine::{Event, Role};
+use afterimage_host::{Event, Role};
 
 use super::Note;
 use super::actions::action_note;

@@ -1,7 +1,7 @@
 //! Explains a failed run in which a node finds a file corrupt, or loses acknowledged data.
 
-use afterimage_engine::repair::RepairEvent;
-use afterimage_engine::{Event, Index, NodeId};
+use afterimage_host::repair::RepairEvent;
+use afterimage_host::{Event, Index, NodeId};
 
 use super::actions::action_note;
 use super::context::symptom;

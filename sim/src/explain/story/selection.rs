@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::background::origin_notes;
 use super::faults::executed_steps;

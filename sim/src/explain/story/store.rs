@@ -6,9 +6,8 @@ use std::collections::BTreeMap;
 use super::faults::{Executed, executed_steps, has_missed, io_error_note, losses};
 use super::history::{EventIndex, History};
 use super::{Note, Tone};
-use crate::execute::single::ABANDONED;
 use crate::model::Action;
-use crate::model::plan::{NODE, StoreOp};
+use crate::model::plan::{ABANDONED, NODE, StoreOp};
 use crate::model::trace::TraceEvent;
 use crate::model::trace::names::{entry_names, short_all};
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_engine::{Event, NodeId, Role};
+use afterimage_host::{Event, NodeId, Role};
 
 use super::actions::action_note;
 use super::history::{EventIndex, Events, History};

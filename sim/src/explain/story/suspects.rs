@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use afterimage_disk::__private::{Callers, Topic};
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::history::{EventIndex, Events, History, power_cut, syncs};
 use super::{Note, Story, Tone};

@@ -2,15 +2,15 @@
 //! one file: the checker misses data of that file, the node relied on an operation that was not
 //! durable, and the disk reports that it lost that very operation.
 
-use afterimage_engine::format::parse_segment_name;
-use afterimage_engine::{Event, Index, NodeId};
+use afterimage_host::store::parse_segment_name;
+use afterimage_host::{Event, Index, NodeId};
 
 use super::explanation::Cause;
 use super::history::{EventIndex, Events, FileNumber, History, appended, power_cut, syncs};
 use super::{Note, Tone};
-use crate::check::on_disk::copies::SECTOR;
 use crate::disk::{FaultKind, OpKind, OpOutcome, OpRecord};
 use crate::explain::fate::Fate;
+use crate::model::plan::SECTOR;
 use crate::model::trace::names::{EntryName, short};
 use crate::model::trace::{Contents, TraceEvent};
 

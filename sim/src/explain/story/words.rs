@@ -1,6 +1,6 @@
 //! Small helpers for the English sentences of a story.
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use crate::model::trace::names::{node_names, short_all};
 

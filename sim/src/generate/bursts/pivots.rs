@@ -2,7 +2,7 @@
 //! a cluster is safe only if that node tells the second what it has promised to the first. So the pivot
 //! talks to one side at a time, and the faults hit it. Its peers then seldom cover up what it forgets.
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use crate::generate::fault_class::FaultClass;
 use crate::generate::script::{IDS_PER_EPISODE, OUTAGE_MS_MAX, Script, sends};

@@ -31,7 +31,7 @@ fn a_pivot_talks_to_one_side_at_a_time_and_ends_with_all_links() {
                         let others = BTreeSet::from_iter(links.flat_map(|(_, to)| *to));
                         others.len() > nodes as usize / 2
                     };
-                    let all = (1..=nodes.into()).map(afterimage_engine::NodeId);
+                    let all = (1..=nodes.into()).map(afterimage_host::NodeId);
                     majorities.push(Vec::from_iter(all.filter(|id| !reaches_nobody(*id))));
                 }
                 _ => {}

@@ -47,7 +47,7 @@ impl Command {
     /// # Panics
     ///
     /// If the command is shorter than its header, which means that it was corrupted.
-    pub(super) fn request(&self) -> Option<Request> {
+    pub fn request(&self) -> Option<Request> {
         if self.is_empty() {
             return None;
         }

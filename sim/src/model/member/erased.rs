@@ -12,20 +12,20 @@ use super::{
     Start, Status, Step, Wire,
 };
 
-pub(crate) const TASKS_MAX: usize = 9;
+pub const TASKS_MAX: usize = 9;
 
-pub(crate) trait AnyWire: Wire + Any {}
+pub trait AnyWire: Wire + Any {}
 
 impl<W: Wire + Any> AnyWire for W {}
 
-pub(crate) type AnyMessage = Arc<dyn AnyWire>;
-pub(crate) type AnyOut = Out<AnyMessage>;
-pub(crate) type AnyMembers<'a> = BTreeMap<NodeId, &'a dyn AnyMember>;
-pub(crate) type AnyInvariant = Box<dyn FnMut(&AnyMembers) -> Result<(), String>>;
-pub(crate) type Recovery<T> = Pin<Box<dyn Future<Output = Result<T, Error>>>>;
+pub type AnyMessage = Arc<dyn AnyWire>;
+pub type AnyOut = Out<AnyMessage>;
+pub type AnyMembers<'a> = BTreeMap<NodeId, &'a dyn AnyMember>;
+pub type AnyInvariant = Box<dyn FnMut(&AnyMembers) -> Result<(), String>>;
+pub type Recovery<T> = Pin<Box<dyn Future<Output = Result<T, Error>>>>;
 
 /// The methods of [`Member`], as a trait object.
-pub(crate) trait AnyMember: Any {
+pub trait AnyMember: Any {
     fn handle(&mut self, input: Input<AnyMessage>, out: &mut AnyOut) -> Result<(), Error>;
     fn connection(&mut self, _: NodeId, _: Connection, _: &mut AnyOut) -> Result<(), Error> {
         Ok(())
@@ -41,7 +41,7 @@ pub(crate) trait AnyMember: Any {
 }
 
 /// The associated functions of [`Member`], with any state that outlives a process.
-pub(crate) trait MemberFactory {
+pub trait MemberFactory {
     fn open(&self, start: Start) -> Recovery<Box<dyn AnyMember>>;
     fn recover(&self, start: Start) -> Recovery<Contents>;
     fn invariant(&self) -> Option<AnyInvariant> {
@@ -50,16 +50,10 @@ pub(crate) trait MemberFactory {
     fn converged(&self, _: &AnyMembers) -> Result<(), String> {
         Ok(())
     }
-    /// Whether the member's next opens may found its cluster on an empty disk.
-    fn set_may_found(&self, _: NodeId, _may_found: bool) {}
-    /// The simulated time that state machines have taken since the last call.
-    fn take_machine_us(&self) -> u64 {
-        0
-    }
 }
 
 impl Input<AnyMessage> {
-    pub(crate) fn downcast<W: AnyWire + Clone>(self) -> Input<W> {
+    pub fn downcast<W: AnyWire + Clone>(self) -> Input<W> {
         match self {
             Input::Tick => Input::Tick,
             Input::Request(request) => Input::Request(request),

@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use afterimage_engine::fs::{File, FileExt, Fs, FsExt, SyncMode};
+use afterimage_host::fs::{File, FileExt, Fs, FsExt, SyncMode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

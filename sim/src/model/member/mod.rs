@@ -7,16 +7,17 @@
 mod command;
 pub(crate) mod erased;
 mod journal;
+mod raft_message;
 mod service;
 pub(crate) mod wire;
 
 use std::collections::BTreeMap;
 use std::future::Future;
 
-pub use afterimage_engine::job::yield_now;
-pub use afterimage_engine::node::{Reply, Request, RequestKind};
-use afterimage_engine::raft::{Change, Refused};
-pub use afterimage_engine::{EntryId, Event, HardState, Host, Index, NodeId, Role, Step, Term};
+pub use afterimage_host::job::yield_now;
+use afterimage_host::raft::{Change, Refused};
+pub use afterimage_host::{EntryId, Event, HardState, Host, Index, NodeId, Role, Step, Term};
+pub use afterimage_host::{Reply, Request, RequestKind};
 
 use crate::model::kv;
 pub use crate::model::mutants::MutantInfo;
@@ -326,3 +327,30 @@ pub enum Operate {
 
 /// The result of an [`Operate`]: the log position of a `Change`, or `None` for a `Transfer`.
 pub type Answer = Result<Option<(Index, Term)>, Refused>;
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    /// A member for tests that need a protocol, but not its behaviour.
+    pub struct Idle;
+
+    #[derive(Debug, Clone)]
+    pub struct Nothing;
+
+    impl Wire for Nothing {}
+
+    impl Member for Idle {
+        const NAME: &'static str = "idle";
+        const HAS_LEADER: bool = false;
+        type Message = Nothing;
+
+        async fn open(_: Start) -> Result<Self, Error> {
+            Ok(Idle)
+        }
+
+        fn handle(&mut self, _: Input<Nothing>, _: &mut Out<Nothing>) -> Result<(), Error> {
+            Ok(())
+        }
+    }
+}

@@ -3,8 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_engine::Index;
-use afterimage_engine::node::StateMachine;
+use afterimage_host::{Index, StateMachine};
 
 use super::{Command, Out, Reply, Request, RequestKind};
 use crate::model::kv::Kv;

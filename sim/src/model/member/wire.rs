@@ -6,7 +6,7 @@ use std::fmt::{self, Write};
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use afterimage_engine::{Index, NodeId, Term};
+use afterimage_host::{Index, NodeId, Term};
 
 /// The trace shows this many characters of a message. The data of its entries would fill pages.
 const SHOWN_CHARS: usize = 160;

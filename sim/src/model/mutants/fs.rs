@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use afterimage_engine::Index;
-use afterimage_engine::format::parse_segment_name;
-use afterimage_engine::fs::{File, Fs, Lock, SyncMode};
+use afterimage_host::Index;
+use afterimage_host::fs::{File, Fs, Lock, SyncMode};
+use afterimage_host::store::parse_segment_name;
 
 use super::FsBug;
 use crate::disk::{OpKind, Pattern};

@@ -1,24 +1,14 @@
-//! Mutants: known bugs of real systems, which are planted in the engine on request to prove that
-//! the tests find them. `docs/internals/mutants.md` lists the bugs of real systems that they stand for.
-//!
-//! Where possible, a bug is planted by a wrapper around the filesystem ([`wrap`]). For most others,
-//! one of the engine's `rule!` checks is switched off ([`MutantInfo::broken`]).
+//! Seeded bugs (*mutants*), which are switched on to prove that the tests find them. Where possible, a
+//! wrapper around the filesystem has the bug ([`wrap`]).
 
-mod catalogue;
 mod fs;
-mod impossible;
-mod masked;
 
+use std::any::Any;
 use std::sync::Arc;
 
-use afterimage_engine::fs::Fs;
-use afterimage_engine::rule::{Broken, Rule};
+use afterimage_host::fs::Fs;
 
-use self::catalogue::{SEEDED_BUGS, SeededBug};
-pub use self::impossible::Impossible;
-pub use self::masked::why_masked;
 use crate::model::RuleId;
-use crate::model::protocol;
 
 /// One planted bug.
 #[derive(Debug, Clone, Copy)]
@@ -38,22 +28,26 @@ pub struct MutantInfo {
     pub scenario: &'static str,
     /// The first seed of the scenario, counting from 1, that finds the bug; 0 if none is known.
     pub seeds: u64,
+    /// The rules whose violation counts as a catch. If there are none, any does.
+    pub breaks: &'static [&'static str],
 }
 
 /// How a bug is planted.
 #[derive(Debug, Clone, Copy)]
 pub enum Plant {
-    /// The engine breaks a rule.
-    Rule(Rule),
+    /// The code under test has a switch for the bug.
+    Switch(Switch),
     /// A wrapper around the filesystem drops or changes operations.
     Fs(FsBug),
-    /// The engine breaks a rule that protects it, and the wrapper does what the rule protects
-    /// against.
-    Both(Rule, FsBug),
+    /// A switch removes a protection, and the wrapper does what that protects against.
+    Both(Switch, FsBug),
     /// The member enables the bug by its name. A user's own protocol asks
     /// [`Start::has`](crate::model::member::Start::has).
     Member,
 }
+
+/// Switches a bug on for this thread, as long as the returned value exists.
+pub type Switch = fn() -> Box<dyn Any>;
 
 /// What the wrapper does wrong. The strings are file names, in which `*` matches any characters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,38 +74,13 @@ pub enum FsBug {
     Recycle,
 }
 
-/// All bugs that can be planted. Without the feature `mutants`, these are only the bugs that need
-/// no change inside the engine.
-pub fn catalogue() -> impl Iterator<Item = &'static MutantInfo> + Clone {
-    let can_be_planted = |bug: &&SeededBug| {
-        cfg!(feature = "mutants") || !matches!(bug.info.plant, Plant::Rule(_) | Plant::Both(..))
-    };
-    // The user's own protocol has its own bugs.
-    let (own, of_engine) = match protocol::custom() {
-        Some(protocol) => (protocol.mutants, &[][..]),
-        None => (&[][..], SEEDED_BUGS),
-    };
-    own.iter()
-        .chain(of_engine.iter().filter(can_be_planted).map(|bug| &bug.info))
-}
-
-/// The known bugs that cannot be planted.
-pub fn impossible() -> &'static [Impossible] {
-    match protocol::custom() {
-        Some(_) => &[],
-        None => impossible::IMPOSSIBLE,
-    }
-}
-
-/// The bug with this name.
-pub fn find(name: &str) -> Option<&'static MutantInfo> {
-    catalogue().find(|m| m.name == name)
-}
-
-/// The catalogue's spelling of a name in any case, as `--mutant` takes it. An unknown name stays.
-pub(crate) fn as_listed(name: &str) -> &str {
-    let found = find(name).or_else(|| catalogue().find(|it| it.name.eq_ignore_ascii_case(name)));
-    found.map_or(name, |it| it.name)
+/// The list's spelling of a name in any case, as `--mutant` takes it. An unknown name stays.
+pub(crate) fn as_listed<'a>(name: &'a str, bugs: &[MutantInfo]) -> &'a str {
+    let names = || bugs.iter().map(|bug| bug.name);
+    let exact = names().find(|listed| *listed == name);
+    exact
+        .or_else(|| names().find(|listed| listed.eq_ignore_ascii_case(name)))
+        .unwrap_or(name)
 }
 
 impl MutantInfo {
@@ -127,25 +96,21 @@ impl MutantInfo {
             plant: Plant::Member,
             scenario: "",
             seeds: 0,
+            breaks: &[],
         }
     }
 
-    /// Makes the engine break its rule on this thread, as long as the returned value exists.
-    pub fn broken(&self) -> Option<Broken> {
+    /// Calls the bug's [`Switch`], if it has one.
+    pub fn switch_on(&self) -> Option<Box<dyn Any>> {
         match self.plant {
-            #[cfg(feature = "mutants")]
-            Plant::Rule(rule) | Plant::Both(rule, _) => Some(rule.broken()),
-            _ => None,
+            Plant::Switch(switch) | Plant::Both(switch, _) => Some(switch()),
+            Plant::Fs(_) | Plant::Member => None,
         }
     }
-}
 
-/// Whether the bug is known to break this rule. The bugs of a user's protocol list no rules.
-pub(crate) fn may_break(bug: &MutantInfo, rule: RuleId) -> bool {
-    let listed = SEEDED_BUGS
-        .iter()
-        .find(|it| it.info.name == bug.name && protocol::custom().is_none());
-    listed.is_none_or(|it| it.breaks.contains(&rule.name()))
+    pub(crate) fn may_break(&self, rule: RuleId) -> bool {
+        self.breaks.is_empty() || self.breaks.contains(&rule.name())
+    }
 }
 
 /// The filesystem with the mutant's [`FsBug`], if it has one.
@@ -153,71 +118,5 @@ pub fn wrap(fs: Arc<dyn Fs>, mutant: Option<&MutantInfo>) -> Arc<dyn Fs> {
     match mutant.map(|mutant| mutant.plant) {
         Some(Plant::Fs(bug) | Plant::Both(_, bug)) => Arc::new(fs::Buggy::new(fs, bug)),
         _ => fs,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::*;
-
-    /// The number of rows in the list of `docs/internals/mutants.md`.
-    const ROWS: u8 = 41;
-
-    fn names() -> Vec<&'static str> {
-        let planted = SEEDED_BUGS
-            .iter()
-            .map(|bug| &bug.info)
-            .map(|mutant| mutant.name);
-        planted
-            .chain(impossible().iter().map(|mutant| mutant.name))
-            .collect()
-    }
-
-    #[test]
-    fn every_bug_of_the_list_is_accounted_for() {
-        let planted_rows = SEEDED_BUGS
-            .iter()
-            .map(|bug| &bug.info)
-            .flat_map(|mutant| mutant.rows);
-        let impossible: BTreeSet<u8> = impossible().iter().flat_map(|m| m.rows).copied().collect();
-        let planted: BTreeSet<u8> = planted_rows.copied().collect();
-        for row in 1..=ROWS {
-            assert_ne!(
-                planted.contains(&row),
-                impossible.contains(&row),
-                "{row}: either planted or impossible"
-            );
-        }
-        let all = planted.union(&impossible);
-        assert_eq!(all.copied().max(), Some(ROWS), "there are no others");
-    }
-
-    #[test]
-    fn names_are_unique() {
-        let all = names();
-        let unique: BTreeSet<&str> = all.iter().copied().collect();
-        assert_eq!(unique.len(), all.len());
-    }
-
-    #[test]
-    fn the_page_agrees_with_the_catalogue() {
-        let page = include_str!("../../../../docs/internals/mutants.md");
-        for bug in impossible() {
-            let name = bug.name;
-            assert!(page.contains(&format!("`{name}`")), "{name} is missing");
-        }
-        for SeededBug { info: bug, .. } in SEEDED_BUGS {
-            for row in bug.rows {
-                let (start, name) = (format!("| {row} | "), format!("`{}`", bug.name));
-                let names_bug = |line: &str| line.starts_with(&start) && line.contains(&name);
-                assert!(page.lines().any(names_bug), "row {row} lacks {name}");
-            }
-        }
-        assert!(page.contains(&format!("catches all {}", SEEDED_BUGS.len())));
-        for row in 1..=ROWS {
-            assert!(page.contains(&format!("\n| {row} | ")), "{row} is missing");
-        }
     }
 }

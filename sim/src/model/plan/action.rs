@@ -1,7 +1,7 @@
 //! What a step of a plan does to a cluster. `world/nemesis.rs` carries it out, and `action_text.rs`
 //! has its text form.
 
-use afterimage_engine::{NodeId, Phase};
+use afterimage_host::{NodeId, Phase};
 
 use super::loss::Loss;
 use super::milestone::{MessageKind, Milestone};
@@ -168,7 +168,7 @@ impl Action {
     }
 
     /// Sets [`Action::keep`]. A step that cuts no power stays as it is.
-    pub(crate) fn set_keep(&mut self, new: Option<Keep>) {
+    pub fn set_keep(&mut self, new: Option<Keep>) {
         if let Action::Crash { keep, .. }
         | Action::Store(StoreOp::Crash { keep, .. } | StoreOp::Cut { keep }) = self
         {
@@ -238,7 +238,7 @@ impl Action {
     }
 
     /// Replaces each member that the step names by its ID.
-    pub(crate) fn rename(&mut self, mut new: impl FnMut(NodeId) -> NodeId) {
+    pub fn rename(&mut self, mut new: impl FnMut(NodeId) -> NodeId) {
         if let Some(Target::Node(id)) = self.target_mut() {
             *id = new(*id);
         }
@@ -361,7 +361,7 @@ pub enum Ask {
 
 impl Ask {
     /// The name under which this operator request is counted when a leader accepts it.
-    pub(crate) fn observed(self) -> &'static str {
+    pub fn observed(self) -> &'static str {
         match self {
             Ask::AddLearner => "member-add",
             Ask::Promote => "member-promote",

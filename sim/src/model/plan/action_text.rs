@@ -1,7 +1,7 @@
 //! The text form of the actions in a cluster's plan, such as `kill n1 down=300`: their names,
 //! defaults, keys and bounds. `Line::visit` lists the fields for both parsing and printing.
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::disk_fault_text::{damage_in, damage_name, next_sync_fails};
 use super::fields::{self, Line, Visit};
@@ -64,7 +64,7 @@ impl Action {
 
     /// Checks what the bounds of single fields can't express, for example that a target exists in
     /// this cluster.
-    pub(super) fn check(&self, cluster: &Cluster) -> Result<(), Problem> {
+    pub fn check(&self, cluster: &Cluster) -> Result<(), Problem> {
         let machines = u64::from(cluster.nodes + cluster.spares);
         let must_exist = |what: &str, text: String, ids: &[NodeId]| {
             if ids.iter().all(|id| id.0 <= machines) {
@@ -91,7 +91,7 @@ impl Action {
 }
 
 /// Each action of a cluster's plan, with the defaults of its keys.
-pub(super) fn cluster_actions() -> Vec<Action> {
+pub fn cluster_actions() -> Vec<Action> {
     let target = Target::Leader;
     let damage = |kind| Action::Damage {
         target,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::external::ExternalSetup;
 use super::{
@@ -61,13 +61,13 @@ impl Plan {
         Some(self.settings(known).into_iter().next()?.field)
     }
 
-    pub(crate) fn damages_its_store(&self) -> bool {
+    pub fn damages_its_store(&self) -> bool {
         self.store_ops().any(|op| matches!(op, StoreOp::Damage(_)))
     }
 
     /// Whether a step can make a disk go back in time, or drop what it has synced, without a trace.
     /// No run of any other plan is outside the fault model.
-    pub(crate) fn may_lose_data_silently(&self) -> bool {
+    pub fn may_lose_data_silently(&self) -> bool {
         self.steps.iter().any(|step| match &step.action {
             // Nothing may show the loss of a file that is new.
             Action::LoseData { loss, .. } => {
@@ -79,7 +79,7 @@ impl Plan {
     }
 
     /// Whether its steps drive one store, without a cluster.
-    pub(crate) fn is_for_a_store(&self) -> bool {
+    pub fn is_for_a_store(&self) -> bool {
         self.scenario == STORE || self.scenario == MEMBER_STORE
     }
 
@@ -101,7 +101,7 @@ impl Plan {
     }
 
     /// Which unsynced changes survive the power cut of this step.
-    pub(crate) fn fates(&self, step_index: usize) -> Fates {
+    pub fn fates(&self, step_index: usize) -> Fates {
         match self.steps[step_index].action.keep() {
             Some(keep) => Fates::Explicit(keep.clone()),
             None => Fates::Random(self.draw_for(step_index)),
@@ -109,7 +109,7 @@ impl Plan {
     }
 
     /// The steps of a plan for one store.
-    pub(crate) fn store_ops(&self) -> impl Iterator<Item = &StoreOp> {
+    pub fn store_ops(&self) -> impl Iterator<Item = &StoreOp> {
         self.steps.iter().filter_map(|step| match &step.action {
             Action::Store(op) => Some(op),
             _ => None,
@@ -117,7 +117,7 @@ impl Plan {
     }
 
     /// Replaces the steps with these store operations, with ids from 1.
-    pub(crate) fn with_store_ops(mut self, ops: Vec<StoreOp>) -> Plan {
+    pub fn with_store_ops(mut self, ops: Vec<StoreOp>) -> Plan {
         let step = |(id, op)| Step {
             id,
             at_ms: 0,
@@ -129,7 +129,7 @@ impl Plan {
 }
 
 /// The shortest election timeout.
-pub(crate) fn timeout_us(plan: &Plan) -> u64 {
+pub fn timeout_us(plan: &Plan) -> u64 {
     u64::from(plan.cluster.tick_ms) * u64::from(plan.cluster.election_ticks) * 1000
 }
 

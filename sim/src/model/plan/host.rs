@@ -3,7 +3,7 @@
 use super::fields::{Line, Visit};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct HostSetup {
+pub struct HostSetup {
     /// Half of the appends, truncations and votes do not wait for the writer, which goes on in the
     /// background. `sync` always waits. The background tasks run in a random order.
     pub pipelines: bool,
@@ -35,3 +35,6 @@ impl Line for HostSetup {
         v.flag("linux", &mut self.linux);
     }
 }
+
+/// The kind of fault under which a run counts the saves and installs that its host gives up.
+pub const ABANDONED: &str = "snapshot-abandoned";

@@ -1,12 +1,12 @@
 //! The section `limits` of a plan, which lowers sizes and counts that production rarely reaches.
 
-use afterimage_engine::__private::Knob;
+use afterimage_host::knob::Knob;
 
 use super::fields::{Line, Visit};
 
 /// A value that is `None` is that of production.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Limits {
+pub struct Limits {
     /// In the order of [`Knob::ALL`].
     pub knobs: [Option<u32>; Knob::ALL.len()],
     /// For the store's `Options`.
@@ -14,25 +14,6 @@ pub(crate) struct Limits {
     /// For `RepairOptions`.
     pub scrub_bytes_per_tick: Option<u32>,
     pub aside_bytes_max: Option<u32>,
-}
-
-/// Restores the knobs of its thread when it is dropped.
-#[must_use]
-pub(crate) struct LimitsGuard([Option<u32>; Knob::ALL.len()]);
-
-impl Limits {
-    /// Sets the engine's knobs on this thread.
-    pub fn apply(&self) -> LimitsGuard {
-        LimitsGuard(Knob::ALL.map(|knob| knob.replace(self.knobs[knob as usize])))
-    }
-}
-
-impl Drop for LimitsGuard {
-    fn drop(&mut self) {
-        for knob in Knob::ALL {
-            knob.replace(self.0[knob as usize]);
-        }
-    }
 }
 
 impl Line for Limits {

@@ -37,7 +37,7 @@ impl Loss {
         },
     ];
 
-    pub(super) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Loss::Wipe => "wipe",
             Loss::RollBack { .. } => "roll_back",

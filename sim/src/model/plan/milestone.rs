@@ -1,7 +1,7 @@
 //! Milestones: the events at a cluster member that an `await` step of a plan can wait for, and
 //! their text form. Also the kinds of messages, which steps can wait for or drop.
 
-use afterimage_engine::{Event, Role};
+use afterimage_host::{Event, Role};
 
 use super::words::{Word, one_of};
 use crate::model::member::interned;
@@ -104,10 +104,10 @@ pub enum Naming {
 }
 
 impl MessageKind {
-    pub(crate) const APPEND: MessageKind = MessageKind::new("append");
-    pub(crate) const PRE_VOTE: MessageKind = MessageKind::new("pre-vote");
+    pub const APPEND: MessageKind = MessageKind::new("append");
+    pub const PRE_VOTE: MessageKind = MessageKind::new("pre-vote");
     /// No message: a `hold` of this kind keeps the engine's lent reads from returning to their node.
-    pub(crate) const READ: MessageKind = MessageKind::new("read");
+    pub const READ: MessageKind = MessageKind::new("read");
     /// The data between real programs. They can still connect while it is lost or held.
     pub const DATA: MessageKind = MessageKind::new("data");
     pub const ANY: MessageKind = MessageKind::new("*");
@@ -117,7 +117,7 @@ impl MessageKind {
     }
 
     /// `None` if a plan's text can't have this name.
-    pub(crate) fn named(name: &str) -> Option<Self> {
+    pub fn named(name: &str) -> Option<Self> {
         Self::read(name).ok()
     }
 
@@ -205,7 +205,7 @@ mod tests {
         let awaited = Milestone::Receives(MessageKind::new("data"));
         for (kind, matches) in [("data", true), ("data-unsynced", false)] {
             let (from, claim) = (
-                afterimage_engine::NodeId(1),
+                afterimage_host::NodeId(1),
                 crate::model::member::Claim::Nothing,
             );
             let event = TraceEvent::Delivered { from, kind, claim };

@@ -13,7 +13,7 @@ pub(crate) mod action;
 pub(crate) mod action_name;
 pub(crate) mod action_text;
 pub(crate) mod definition;
-pub(crate) mod disk_fault_text;
+pub mod disk_fault_text;
 mod edit;
 pub(crate) mod external;
 pub(crate) mod fault_names;
@@ -23,14 +23,14 @@ mod kinds;
 mod limits;
 pub(crate) mod loss;
 pub(crate) mod milestone;
-mod named;
+
 mod node;
 mod problem;
 mod sections;
 mod store_op;
 mod store_op_text;
 
-pub(crate) mod words;
+pub mod words;
 
 #[cfg(test)]
 mod tests;
@@ -38,18 +38,19 @@ mod tests;
 pub(crate) use action::NET_HOLD;
 pub use action::{Action, Ask, CountFrom, Side, Target};
 pub use action_name::ActionName;
-pub use action_text::FLOOD_MAX;
-pub(crate) use definition::timeout_us;
+pub use action_text::{FLOOD_MAX, cluster_actions};
+pub use definition::timeout_us;
 pub use definition::{ClusterSource, Plan, Step};
 pub use disk_fault_text::damage_in;
 pub use external::ExternalSetup;
 pub use fault_names::{FAULT_NAMES, FaultName};
-pub(crate) use host::HostSetup;
-pub(crate) use limits::{Limits, LimitsGuard};
+pub use host::ABANDONED;
+pub use host::HostSetup;
+pub use limits::Limits;
 pub use loss::{DISK_ROLLED_BACK, DISK_WIPED, FILE_DELETED, Loss};
 pub use milestone::{Handling, MessageKind, Milestone, Naming};
+pub use store_op_text::store_actions;
 
-pub use named::{NamedPlan, STORIES, WORKLOADS};
 pub use node::NodeSetup;
 pub use problem::{PlanError, Problem};
 pub use sections::{Cluster, Disk, Heal, Net, Workload};
@@ -57,7 +58,7 @@ pub use seed_file::SeedFile;
 pub use store_op::{StoreEntry, StoreOp};
 pub(crate) use words::NODES_MAX;
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 pub use crate::model::member::wire::interned;
 
@@ -70,10 +71,9 @@ pub const STORE: &str = "store";
 /// Like [`STORE`], but the store is opened as that of a cluster's member that repairs itself.
 pub const MEMBER_STORE: &str = "member-store";
 /// The node to which the events of that scenario belong.
-pub(crate) const NODE: NodeId = NodeId(1);
-/// The scenario whose plans may damage any number of members.
-pub(crate) const REPAIR: &str = "repair";
-/// The scenario whose plans each have one long hardship.
-pub(crate) const SERVING: &str = "serving";
+pub const NODE: NodeId = NodeId(1);
 /// Where a node keeps its files.
-pub(crate) const DIR: &str = "/raft";
+pub const DIR: &str = "/raft";
+
+/// The size of the sectors that a step can damage, in bytes.
+pub const SECTOR: usize = 512;

@@ -1,7 +1,5 @@
 //! The section `node` of a plan, which says how the engine's nodes are opened.
 
-use afterimage_engine::node::NodeBuilder;
-
 use super::fields::{Line, Visit, left_over, name_of};
 use super::problem::Problem;
 use super::words::HOUR_MS;
@@ -12,7 +10,7 @@ use super::{HostSetup, Limits};
 /// [`NodeSetup::server`] has the defaults of version 4 of the text. `default` has `plain` nodes, as
 /// a plan of version 1 does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
+
 pub struct NodeSetup {
     /// The host borrows nothing: the node itself runs its state machine, its reads and its installs.
     pub plain: bool,
@@ -25,25 +23,25 @@ pub struct NodeSetup {
     /// The commands are padded with zeros, which look like unwritten space.
     pub zeros: bool,
     /// For `session_limits`: the number of clients whose last answer is remembered.
-    pub(crate) sessions_max: u32,
+    pub sessions_max: u32,
     /// Unless it is 0, the state machine stores its state after this many commands, and goes on
     /// from there after a restart.
-    pub(crate) checkpoint_every: u64,
+    pub checkpoint_every: u64,
     /// For `lend_reads`. Before version 4, a plan has it only if it says so.
-    pub(crate) lends_reads: bool,
+    pub lends_reads: bool,
     /// The longest time for which one background thread is held up; 0: none is.
-    pub(crate) lag_us_max: u64,
+    pub lag_us_max: u64,
     /// The longest time for which a lent read is held up, before it runs and again after.
-    pub(crate) read_us_max: u64,
+    pub read_us_max: u64,
     /// The host runs the writer and the saves outside the node, and makes the server's other calls.
-    pub(crate) detached: bool,
+    pub detached: bool,
     /// The host also makes the calls that the engine has only for the server.
-    pub(crate) server_calls: bool,
+    pub server_calls: bool,
     /// The end of the faults gives no space to a disk with which the engine promises to go on.
-    pub(crate) stays_full: bool,
+    pub stays_full: bool,
     /// The sections `limits` and `host`.
-    pub(crate) limits: Limits,
-    pub(crate) host: HostSetup,
+    pub limits: Limits,
+    pub host: HostSetup,
 }
 
 impl Default for NodeSetup {
@@ -57,12 +55,16 @@ impl Default for NodeSetup {
 }
 
 impl NodeSetup {
+    /// These two are the defaults of the engine's `NodeBuilder`.
+    pub const SNAPSHOT_BYTES: u64 = 256 << 20;
+    pub const BACKLOG_MAX: u64 = 8192;
+
     /// The nodes of `afterimage-server`.
     pub fn server() -> Self {
         NodeSetup {
             plain: false,
-            snapshot_bytes: NodeBuilder::SNAPSHOT_BYTES,
-            backlog_max: NodeBuilder::BACKLOG_MAX,
+            snapshot_bytes: NodeSetup::SNAPSHOT_BYTES,
+            backlog_max: NodeSetup::BACKLOG_MAX,
             apply_us: 0,
             zeros: false,
             sessions_max: 1 << 16,
@@ -106,7 +108,7 @@ impl NodeSetup {
     pub(super) fn migrate(&mut self, version: u32) {
         if version < 3 && self.backlog_max == 0 {
             self.plain = true;
-            self.backlog_max = NodeBuilder::BACKLOG_MAX;
+            self.backlog_max = NodeSetup::BACKLOG_MAX;
         }
     }
 
@@ -128,7 +130,7 @@ impl NodeSetup {
             || (self.limits, self.host) != Default::default()
     }
 
-    pub(crate) fn lends_reads(&self) -> bool {
+    pub fn lends_reads(&self) -> bool {
         self.lends_reads && !self.plain
     }
 }

@@ -25,6 +25,7 @@ use toml::Spanned;
 
 use super::PlanError;
 use crate::model::Plan;
+use crate::model::mutants::{MutantInfo, as_listed};
 use crate::model::verdict::Verdict;
 
 /// The contents of a seed file.
@@ -138,15 +139,26 @@ struct RawExpectation {
 impl FromStr for SeedFile {
     type Err = SeedFileError;
 
-    /// Reads a seed file, or a bare plan.
     fn from_str(text: &str) -> Result<SeedFile, SeedFileError> {
+        SeedFile::read(text, None, &[])
+    }
+}
+
+impl SeedFile {
+    /// Reads a seed file, or a bare plan, as [`Plan::read`] does. The name of one of the `seeded_bugs`
+    /// may be in any case.
+    pub fn read(
+        text: &str,
+        protocol: Option<&'static str>,
+        seeded_bugs: &[MutantInfo],
+    ) -> Result<SeedFile, SeedFileError> {
         let text = text.trim_start_matches('\u{feff}');
         if is_bare_plan(text) {
             let passes = Expectation {
                 mutant: None,
                 verdict: Verdict::Pass,
             };
-            let plan = text.parse().map_err(SeedFileError::Plan)?;
+            let plan = Plan::read(text, protocol).map_err(SeedFileError::Plan)?;
             return Ok(SeedFile::new(String::new(), vec![passes], plan));
         }
         let raw: RawFile = toml::from_str(text).map_err(|e| SeedFileError::Toml {
@@ -155,8 +167,8 @@ impl FromStr for SeedFile {
             message: e.message().lines().collect::<Vec<_>>().join(", "),
         })?;
         Ok(SeedFile {
-            expect: read_expectations(text, &raw.expect)?,
-            plan: read_plan(text, &raw.plan)?,
+            expect: read_expectations(text, &raw.expect, seeded_bugs)?,
+            plan: read_plan(text, &raw.plan, protocol)?,
             about: raw.about,
             reaches: raw.reaches,
             cluster: raw.cluster,
@@ -187,6 +199,7 @@ pub fn line_of(text: &str, offset: usize) -> usize {
 fn read_expectations(
     text: &str,
     raw: &Spanned<Vec<Spanned<RawExpectation>>>,
+    seeded_bugs: &[MutantInfo],
 ) -> Result<Vec<Expectation>, SeedFileError> {
     if raw.get_ref().is_empty() {
         let line = line_of(text, raw.span().start);
@@ -197,7 +210,7 @@ fn read_expectations(
     for item in raw.get_ref() {
         let line = line_of(text, item.span().start);
         let RawExpectation { mutant, verdict } = item.get_ref();
-        let mutant = mutant.as_deref().map(crate::model::mutants::as_listed);
+        let mutant = mutant.as_deref().map(|name| as_listed(name, seeded_bugs));
         if !seen.insert(mutant) {
             let who = match mutant {
                 Some(name) => format!("mutant `{}`", name.escape_debug()),
@@ -217,14 +230,18 @@ fn read_expectations(
 }
 
 /// Parses the embedded plan. The line number of an error is converted to that in the whole file.
-fn read_plan(text: &str, raw: &Spanned<String>) -> Result<Plan, SeedFileError> {
+fn read_plan(
+    text: &str,
+    raw: &Spanned<String>,
+    protocol: Option<&'static str>,
+) -> Result<Plan, SeedFileError> {
     let span = raw.span();
     let source = text.get(span.clone()).unwrap_or_default();
     // A newline right after the opening quotes is not part of the string.
     let openings = ["'''\n", "'''\r\n", "\"\"\"\n", "\"\"\"\r\n"];
     let skips_newline = openings.iter().any(|opening| source.starts_with(opening));
     let first_line = line_of(text, span.start) + usize::from(skips_newline);
-    raw.get_ref().parse().map_err(|e: PlanError| {
+    Plan::read(raw.get_ref(), protocol).map_err(|e: PlanError| {
         SeedFileError::Plan(PlanError {
             line: first_line + e.line - 1,
             problem: e.problem,

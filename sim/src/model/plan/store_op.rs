@@ -1,7 +1,7 @@
 //! The steps of a plan that tests a single store, without a cluster. `single/operate.rs` carries
 //! them out, and `store_op_text.rs` has their text form.
 
-use afterimage_engine::{Index, NodeId, Term};
+use afterimage_host::{Index, NodeId, Term};
 
 use crate::disk::{CrashPoint, CrashTrigger, Damage, FailTrigger, Keep, Pattern};
 
@@ -107,7 +107,7 @@ pub enum StoreOp {
 
 impl StoreOp {
     /// A power cut at this point of the next step's `nth` operation that matches.
-    pub(crate) fn crash(pattern: Pattern, nth: u64, point: CrashPoint, keep: Option<Keep>) -> Self {
+    pub fn crash(pattern: Pattern, nth: u64, point: CrashPoint, keep: Option<Keep>) -> Self {
         let trigger = CrashTrigger {
             pattern,
             nth,

@@ -2,7 +2,7 @@
 //! `name`, defaults in `store_actions`, and a list of fields in `visit`, which serves both parsing
 //! and printing (see `fields.rs`).
 
-use afterimage_engine::{Index, Term};
+use afterimage_host::{Index, Term};
 
 use super::disk_fault_text::{damage_in, damage_name, next_sync_fails};
 use super::fields::{Line, Visit};
@@ -13,7 +13,7 @@ use crate::disk::{CrashPoint, DamageKind, Pattern};
 use crate::model::Action;
 
 impl StoreOp {
-    pub(super) fn name(&self) -> &'static str {
+    pub fn name(&self) -> &'static str {
         match self {
             StoreOp::Append { .. } => "append",
             StoreOp::Sync => "sync",
@@ -43,7 +43,7 @@ impl StoreOp {
 }
 
 /// One value of each kind of step, with the defaults for fields that a line leaves out.
-pub(super) fn store_actions() -> Vec<Action> {
+pub fn store_actions() -> Vec<Action> {
     let unset = Index(0);
     [
         StoreOp::Append {

@@ -56,7 +56,6 @@ use super::problem::{PlanError, Problem, quote};
 use super::store_op_text::store_actions;
 use super::words::HOUR_MS;
 use super::{Cluster, NodeSetup, STORE, VERSION, fields};
-use crate::model::protocol;
 use crate::model::{Action, Plan, Step};
 
 const SCENARIO_BYTES_MAX: usize = 64;
@@ -136,12 +135,24 @@ impl fmt::Display for Step {
     }
 }
 
+impl Plan {
+    /// Reads a plan for the user's `protocol` of this name, and refuses what only the engine follows.
+    /// Without a name, this is [`str::parse`].
+    pub fn read(text: &str, protocol: Option<&'static str>) -> Result<Plan, PlanError> {
+        Parser {
+            protocol,
+            ..Parser::default()
+        }
+        .read(text)
+    }
+}
+
 impl FromStr for Plan {
     type Err = PlanError;
 
     /// Never panics, and uses memory only in proportion to the text.
     fn from_str(text: &str) -> Result<Plan, PlanError> {
-        Parser::default().read(text)
+        Plan::read(text, None)
     }
 }
 
@@ -159,6 +170,7 @@ fn without_comment(line: &str) -> &str {
 
 #[derive(Default)]
 struct Parser {
+    protocol: Option<&'static str>,
     /// 0 until it is read.
     version: u32,
     /// The plan so far. Sections that were not read have their defaults.
@@ -203,7 +215,7 @@ impl Parser {
     fn section(&mut self, name: &'static str, rest: &[&str]) -> Result<(), Problem> {
         let plan = &mut self.plan;
         match name {
-            "scenario" => plan.scenario = read_scenario(only_word(name, rest)?)?,
+            "scenario" => plan.scenario = read_scenario(only_word(name, rest)?, self.protocol)?,
             "seed" => plan.seed = read_seed(only_word(name, rest)?)?,
             "cluster" => plan.cluster = read_cluster(rest)?,
             "node" => {
@@ -245,7 +257,7 @@ impl Parser {
     }
 
     fn has_engine_nodes(&self) -> bool {
-        !self.plan.is_for_a_store() && protocol::custom().is_none()
+        !self.plan.is_for_a_store() && self.protocol.is_none()
     }
 
     /// Refuses a line of version 2 that would have no effect, or that an older version would refuse.
@@ -263,7 +275,7 @@ impl Parser {
     /// Refuses a section of version 4 that would have no effect, or that an older version would refuse.
     fn check_version_4(&self, name: &str) -> Result<(), Problem> {
         let is_cluster = self.sections_read.contains("scenario") && !self.plan.is_for_a_store();
-        let allowed = if protocol::custom().is_some() {
+        let allowed = if self.protocol.is_some() {
             "only for the engine"
         } else if name == "host" && is_cluster {
             "only for a single store"
@@ -305,7 +317,7 @@ impl Parser {
         };
         let mut action = match loss_actions().into_iter().find(|it| it.name() == name) {
             Some(loss) => self.check_version_2("an action", name).map(|()| loss)?,
-            None => default_action(name, fields, on_store)?,
+            None => default_action(name, fields, on_store, self.protocol.is_none())?,
         };
         if action.needs_version_5() {
             self.check_external("an action", name)?;
@@ -347,14 +359,19 @@ impl Parser {
 }
 
 /// The action of this name, with the defaults of its fields.
-fn default_action(name: &str, fields: &[&str], on_store: bool) -> Result<Action, Problem> {
+fn default_action(
+    name: &str,
+    fields: &[&str],
+    on_store: bool,
+    takes_losses: bool,
+) -> Result<Action, Problem> {
     let known = if on_store {
         store_actions()
     } else {
         cluster_actions()
     };
     let mut names: Vec<&str> = known.iter().map(Action::name).collect();
-    if !on_store && protocol::custom().is_none() {
+    if !on_store && takes_losses {
         names.extend(loss_actions().map(|action| action.name()));
     }
     let step = step_name(name, fields, on_store);
@@ -388,17 +405,14 @@ fn only_word<'a>(what: &'static str, rest: &[&'a str]) -> Result<&'a str, Proble
     }
 }
 
-fn read_scenario(text: &str) -> Result<String, Problem> {
+fn read_scenario(text: &str, protocol: Option<&str>) -> Result<String, Problem> {
     let is_valid = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
     if text.len() > SCENARIO_BYTES_MAX || !text.chars().all(is_valid) {
         let allowed = format!("up to {SCENARIO_BYTES_MAX} of a-z, 0-9, - and _");
         return Err(Problem::invalid("scenario", text, allowed));
     }
     // As in `--scenario`, the case does not matter. Only a user's protocol can have capitals.
-    let (text, protocol) = (
-        text.to_ascii_lowercase(),
-        protocol::custom().map_or("", |it| it.name),
-    );
+    let (text, protocol) = (text.to_ascii_lowercase(), protocol.unwrap_or_default());
     Ok(match text.strip_prefix(&protocol.to_ascii_lowercase()) {
         Some(rest) => format!("{protocol}{rest}"),
         None => text,

@@ -4,7 +4,7 @@
 use std::fmt::Display;
 use std::str::FromStr;
 
-use afterimage_engine::{Index, NodeId, Phase, Term};
+use afterimage_host::{Index, NodeId, Phase, Term};
 
 use super::{CountFrom, StoreEntry};
 use crate::disk::{CrashPoint, FaultKind, Keep, Pattern, Profile};
@@ -24,7 +24,7 @@ pub(super) const DATA_BYTES_MAX: u64 = 1 << 20;
 /// The maximum space that a full disk has left.
 pub(super) const SPACE_BYTES_MAX: u64 = 1 << 30;
 /// The maximum of every time and duration.
-pub(crate) const HOUR_MS: u64 = 3_600_000;
+pub const HOUR_MS: u64 = 3_600_000;
 /// The maximum number of operations or events that a step waits for.
 pub(super) const NTH_MAX: u64 = 1_000_000;
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_engine::{Event, Index, Membership, NodeId, Role, Term};
+use afterimage_host::{Event, Index, Membership, NodeId, Role, Term};
 
 use super::{Record, TraceEvent};
 use crate::model::member::Claim;

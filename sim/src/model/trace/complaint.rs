@@ -2,11 +2,10 @@
 //! hash: its text, and the file that it names (*blames*), if any.
 
 use std::error::Error;
-use std::fmt;
-use std::io;
 use std::ops::Deref;
+use std::{fmt, io};
 
-use afterimage_engine::Error as EngineError;
+use afterimage_host::Error as EngineError;
 
 /// An error as a trace keeps it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

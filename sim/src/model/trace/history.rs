@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_engine::node::Reply;
+use afterimage_host::Reply;
 
 use super::{Record, TraceEvent};
 use crate::linear::{self, Call, Done, Model};
@@ -50,7 +50,7 @@ impl History {
         }
     }
 
-    pub(crate) fn lines(&self) -> usize {
+    pub fn lines(&self) -> usize {
         self.events
     }
 

@@ -2,12 +2,13 @@
 //! counters of rare situations ([`Sometimes`]) and the checkers. It contains no addresses and no
 //! wall time, so that the same run always gives the same records.
 
+pub mod blame;
 mod changes;
 mod complaint;
 mod difference;
 mod digest;
 mod history;
-pub(crate) mod names;
+pub mod names;
 pub(crate) mod shown;
 pub mod sometimes;
 #[cfg(test)]
@@ -24,8 +25,9 @@ pub use sometimes::Sometimes;
 pub use text::Style;
 pub use watermarks::Watermarks;
 
-use afterimage_engine::node::{Reply, RequestKind};
-use afterimage_engine::{EntryId, Event, HardState, Index, Membership, NodeId, Role, Term};
+use afterimage_host::{
+    EntryId, Event, HardState, Index, Membership, NodeId, Reply, RequestKind, Role, Term,
+};
 
 use crate::disk;
 use crate::model::kv::Operation;

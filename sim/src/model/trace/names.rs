@@ -4,8 +4,8 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use afterimage_engine::format::parse_segment_name;
-use afterimage_engine::{EntryId, Index, NodeId, Role, Term};
+use afterimage_host::store::parse_segment_name;
+use afterimage_host::{EntryId, Index, NodeId, Role, Term};
 
 /// A log entry, shown as `term/index`. Sorts as Raft compares logs: by term, then by index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -69,10 +69,14 @@ pub fn role_name(role: Role) -> &'static str {
     }
 }
 
+pub fn file_name(path: &str) -> &str {
+    path.rsplit('/').next().unwrap_or(path)
+}
+
 /// Shortens `log-<base>-<generation>.seg` to `log-1.2` and `snapshot-<random>.tmp` to
 /// `snapshot.tmp`. Leaves out the directory.
 pub fn short(path: &str) -> Cow<'_, str> {
-    let name = path.rsplit('/').next().unwrap_or(path);
+    let name = file_name(path);
     if let Some(segment) = short_segment(name) {
         return Cow::Owned(segment);
     }

@@ -3,9 +3,8 @@
 
 use std::fmt::{self, Display};
 
-use afterimage_engine::node::Reply;
-use afterimage_engine::store::Report;
-use afterimage_engine::{EntryId, HardState, Membership, NodeId, SnapshotMeta};
+use afterimage_host::store::Report;
+use afterimage_host::{EntryId, HardState, Membership, NodeId, Reply, SnapshotMeta};
 
 use super::Contents;
 use super::names::{entry_names, node_names, short, short_all};

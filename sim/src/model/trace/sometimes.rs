@@ -1,11 +1,10 @@
 //! Coverage counters ("sometimes assertions"): how often a run reached each risky situation, named
-//! by a *label*. A campaign that never reaches one proves little. Most are detected here, from the
-//! trace records. For the others the engine has a marker in its code, a `Spot`.
+//! by a *label*. A campaign that never reaches one proves little. These are detected from the
+//! trace records. A subject may count further ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use afterimage_engine::sometimes::{Spot, take as take_spot_counts};
-use afterimage_engine::{Event, Index, NodeId, Phase, Role};
+use afterimage_host::{Event, Index, NodeId, Phase, Role};
 
 use super::changes::Changes;
 use super::names::{is_temporary, short};
@@ -82,32 +81,12 @@ struct Temporary {
 }
 
 impl Sometimes {
-    pub fn new() -> Self {
-        // Discards what was counted on this thread before this run.
-        take_spot_counts().for_each(drop);
-        while afterimage_engine::__private::take_branch().is_some() {}
-        Sometimes::default()
-    }
-
     /// Every label with its count, including those with a count of 0.
     pub fn counts(&self) -> BTreeMap<&'static str, u64> {
         LABELS
             .iter()
             .map(|label| (*label, self.counts.get(label).copied().unwrap_or(0)))
             .collect()
-    }
-
-    /// Like `counts`, plus the engine's `Spot` counters of this thread, which are reset. Spots that
-    /// this kind of run (single store or cluster) can't reach are left out.
-    pub fn counts_with_spots(&self, is_single_store: bool) -> BTreeMap<&'static str, u64> {
-        let is_unreachable = if is_single_store {
-            Spot::is_of_raft
-        } else {
-            Spot::is_of_a_store_alone
-        };
-        let reachable = take_spot_counts().filter(|(spot, _)| !is_unreachable(*spot));
-        let spots = reachable.map(|(spot, count)| (spot.name(), count));
-        self.counts().into_iter().chain(spots).collect()
     }
 
     pub fn record(&mut self, record: &Record) {

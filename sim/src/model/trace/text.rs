@@ -21,7 +21,7 @@
 
 use std::fmt::{self, Write};
 
-use afterimage_engine::{Event, Index};
+use afterimage_host::{Event, Index};
 
 use super::names::{EntryName, role_name, short, short_all};
 use super::shown::Shown;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_engine::{Event, Index, NodeId, Role};
+use afterimage_host::{Event, Index, NodeId, Role};
 
 use super::{Record, TraceEvent};
 

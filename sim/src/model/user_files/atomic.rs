@@ -61,7 +61,7 @@ impl Replacement {
     }
 
     /// Leaves the sync of the directory to the caller, who has more files for it.
-    pub(crate) fn rename(self) -> io::Result<()> {
+    pub fn rename(self) -> io::Result<()> {
         self.file().sync_all()?;
         match self.temporary.persist(&self.target) {
             Ok(_) => Ok(()),

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::events::Walkthrough;
 use crate::model::trace::{Record, TraceEvent};
@@ -58,13 +58,13 @@ impl Calls {
 
 impl Walkthrough {
     /// A member is called. If it is to handle a message, the last event is its delivery.
-    pub(crate) fn call(&mut self, node: NodeId, handles_message: bool) {
+    pub fn call(&mut self, node: NodeId, handles_message: bool) {
         let delivery = self.events.len().checked_sub(1).filter(|_| handles_message);
         self.calls.handling.insert(node, delivery);
     }
 
     /// A member tells a client that its request is done.
-    pub(crate) fn answer(&mut self, node: NodeId, request: (u64, u64)) {
+    pub fn answer(&mut self, node: NodeId, request: (u64, u64)) {
         let output = self.calls.output(node, self.events.len());
         self.calls.under_way.entry(request).or_insert(output);
     }

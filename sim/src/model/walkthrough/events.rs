@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use afterimage_disk::__private::{Callers, FateRow};
-use afterimage_engine::NodeId;
+use afterimage_host::NodeId;
 
 use super::calls::Calls;
 use crate::disk::CrashReport;
@@ -37,7 +37,7 @@ pub struct TraceLine {
 }
 
 impl TraceLine {
-    pub(crate) fn message(&self) -> Option<u64> {
+    pub fn message(&self) -> Option<u64> {
         match self.about? {
             About::Message(number) => Some(number),
             _ => None,
@@ -81,9 +81,9 @@ pub struct Walkthrough {
     /// By the index of their event.
     pub(crate) step_notes: BTreeMap<usize, StepNote>,
     /// The data behind each line of the power cuts' reports.
-    pub(crate) fates: BTreeMap<String, FateRow>,
+    pub fates: BTreeMap<String, FateRow>,
     /// An estimate of the memory that `events` take.
-    pub(crate) bytes: u64,
+    pub bytes: u64,
     /// The number of events that `window.rs` has dropped.
     pub(crate) omitted: u64,
     /// No event is missing from this index on.
@@ -91,7 +91,7 @@ pub struct Walkthrough {
 }
 
 impl Walkthrough {
-    pub(crate) fn new(timed: bool) -> Self {
+    pub fn new(timed: bool) -> Self {
         Walkthrough {
             timed,
             ..Walkthrough::default()
@@ -99,7 +99,7 @@ impl Walkthrough {
     }
 
     /// Adds the next record of the run. `broken`: this record or an earlier one broke a rule.
-    pub(crate) fn record(&mut self, record: &Record, broken: bool) {
+    pub fn record(&mut self, record: &Record, broken: bool) {
         let about = self.about.take();
         if matches!(record.event, TraceEvent::Reopened { .. }) {
             let copy = std::mem::take(&mut self.copy);
@@ -128,12 +128,12 @@ impl Walkthrough {
     }
 
     /// The next record breaks a rule because of what this power cut on a copy loses.
-    pub(crate) fn fail_next_record_by(&mut self, cut: CrashReport) {
+    pub fn fail_next_record_by(&mut self, cut: CrashReport) {
         self.refuting_cut = Some(cut);
     }
 
     /// A rule is broken by what an open finds after this power cut on a copy. No record says so.
-    pub(crate) fn fail_by_trial(
+    pub fn fail_by_trial(
         &mut self,
         node: NodeId,
         cut: CrashReport,
@@ -148,7 +148,7 @@ impl Walkthrough {
         self.record(&reopened, /* broken */ true);
     }
 
-    pub(crate) fn keep_fates(&mut self, rows: Vec<FateRow>) {
+    pub fn keep_fates(&mut self, rows: Vec<FateRow>) {
         (self.fates).extend(rows.into_iter().map(|row| (row.line.clone(), row)));
     }
 
@@ -162,7 +162,7 @@ impl Walkthrough {
     }
 
     /// A step of a plan for one store. `text` is its line in the plan.
-    pub(crate) fn step(&mut self, id: u32, text: &str, time_us: u64, node: NodeId) {
+    pub fn step(&mut self, id: u32, text: &str, time_us: u64, node: NodeId) {
         let (_, after_id) = text.split_once(' ').unwrap_or_default();
         let note = after_id.to_owned();
         self.events.push(TraceLine {
@@ -177,7 +177,7 @@ impl Walkthrough {
     }
 
     /// Adds a detail to the next record.
-    pub(crate) fn about(&mut self, about: About) {
+    pub fn about(&mut self, about: About) {
         self.about = Some(about);
     }
 

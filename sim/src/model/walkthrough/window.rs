@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
-use afterimage_engine::{Event, NodeId};
+use afterimage_host::{Event, NodeId};
 
 use super::calls::Calls;
 use super::events::Walkthrough;

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -9,10 +10,10 @@ use afterimage_disk::std_fs as fs;
 
 use crate::Fault;
 use crate::execute::Runner;
+use crate::execute::protocol::UserProtocol;
 use crate::generate::generate_with;
 use crate::model::kv::Operation;
 use crate::model::member::*;
-use crate::model::protocol::Protocol;
 use crate::model::run::RunOptions;
 
 static BREAKS: AtomicU64 = AtomicU64::new(0);
@@ -140,7 +141,7 @@ fn failure<M: Member>(faults: &[Fault], mutant: Option<&'static MutantInfo>) -> 
         let mut plan = generate_with(M::NAME, M::HAS_LEADER, 3, seed, faults);
         (plan.workload.clients, plan.workload.readers) = (0, 0);
         VALUES.take();
-        let report = Runner::of(Protocol::of::<M>(), None, None)
+        let report = Runner::new(Arc::new(UserProtocol::of::<M>()), None)
             .run_here(&plan, &RunOptions::with_mutant(mutant));
         report.violation.map(|violation| violation.detail)
     })

@@ -1,41 +1,9 @@
 //! Tests the parser of *seed files* (TOML: a plan and its expected verdicts). The helpers are in
-//! `mod.rs`: `plan()` generates plans, and `apply` damages a text with random `edit()`s.
 
 use std::str::FromStr;
 
-use proptest::collection::vec;
-use proptest::option;
-use proptest::prelude::*;
-
-use super::{apply, edit, plan};
 use crate::model::plan::seed_file::{Expectation, SeedFile};
-use crate::model::verdict::{Invariant, Verdict};
-
-proptest! {
-    #[test]
-    fn seed_files_read_back(
-        plan in plan(),
-        about in "\\PC{0,40}",
-        mutant in option::of("[a-z'\"\\\\-]{1,12}"),
-    ) {
-        let expect = vec![
-                Expectation { mutant, verdict: Verdict::Fail(Invariant::AckedDurable) },
-                Expectation { mutant: Some("UP".to_string()), verdict: Verdict::Vacuous }];
-        let file = SeedFile::new(about, expect, plan);
-        prop_assert_eq!(SeedFile::from_str(&file.to_string()), Ok(file));
-    }
-
-    #[test]
-    fn damaged_seed_files_never_panic(plan in plan(), edits in vec(edit(), 1..6)) {
-        let expect = vec![Expectation { mutant: None, verdict: Verdict::Pass }];
-        let file = SeedFile::new("x".to_string(), expect, plan);
-        let text = apply(&file.to_string(), &edits);
-        match SeedFile::from_str(&text) {
-            Ok(file) => prop_assert_eq!(SeedFile::from_str(&file.to_string()), Ok(file)),
-            Err(e) => prop_assert!(!e.to_string().contains('\n'), "{}", e),
-        }
-    }
-}
+use crate::model::verdict::Verdict;
 
 #[track_caller]
 fn assert_refused(text: &str, expected: &str) {
@@ -156,7 +124,11 @@ fn names_are_taken_as_the_options_take_them() {
             "about = 'x'\nexpect = [{{ mutant = '{mutant}', verdict = 'pass' }}]\n\
              plan = '''\nplan 4\nscenario {scenario}\ndisk profile={profile}\n'''"
         );
-        text.parse::<crate::model::SeedFile>().unwrap().to_string()
+        let bugs = [crate::model::mutants::MutantInfo::of_member(
+            "ack-before-sync",
+            "",
+        )];
+        SeedFile::read(&text, None, &bugs).unwrap().to_string()
     };
     assert_eq!(
         read("Ack-Before-Sync", "Raft-5", "Ext4"),

@@ -1,13 +1,11 @@
 //! Tests the text form of plans: printing and parsing round-trip, and errors give the line and the
-//! reason. From `mod.rs`: `plan()` generates plans, and `edit()` damage to `apply` to a text.
+//! reason.
 
 use std::mem::discriminant;
 
-use proptest::collection::vec;
-use proptest::prelude::*;
 use strum::EnumCount;
 
-use super::{EVERY_STORE_OP, apply, edit, plan};
+use super::EVERY_STORE_OP;
 use crate::model::plan::action_text::cluster_actions;
 use crate::model::plan::store_op_text::store_actions;
 use crate::model::plan::{Plan, StoreOp, fields};
@@ -38,49 +36,6 @@ fn check_refusals(scenario: &str, cases: &str) {
         }
     }
     assert!(lines.is_empty(), "a case without its error");
-}
-
-/// An accepted text must round-trip. A rejected one must get a short error with a valid line.
-fn check_parse(text: &str) -> Result<(), TestCaseError> {
-    match text.parse::<Plan>() {
-        Ok(plan) => {
-            prop_assert!(plan.steps.len() <= text.lines().count());
-            prop_assert_eq!(plan.to_string().parse::<Plan>(), Ok(plan));
-        }
-        Err(e) => {
-            let message = e.to_string();
-            let lines = 1..=text.lines().count().max(1);
-            prop_assert!(lines.contains(&e.line), "{message}");
-            prop_assert!(!message.contains('\n') && message.len() < 600, "{message}");
-        }
-    }
-    Ok(())
-}
-
-proptest! {
-    #[test]
-    fn what_is_written_reads_back(plan in plan()) {
-        prop_assert_eq!(plan.to_string().parse::<Plan>(), Ok(plan));
-    }
-
-    #[test]
-    fn any_step_can_be_deleted(plan in plan(), at in any::<prop::sample::Index>()) {
-        let mut smaller = plan;
-        if !smaller.steps.is_empty() {
-            smaller.steps.remove(at.index(smaller.steps.len()));
-        }
-        prop_assert_eq!(smaller.to_string().parse::<Plan>(), Ok(smaller));
-    }
-
-    #[test]
-    fn arbitrary_text_never_panics(text in "(plan 1\n)?(\\PC|[\n\r\t\\x00-\\x1f]){0,200}") {
-        check_parse(&text)?;
-    }
-
-    #[test]
-    fn damaged_plans_never_panic(plan in plan(), edits in vec(edit(), 1..6)) {
-        check_parse(&apply(&plan.to_string(), &edits))?;
-    }
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Tests that the digest, the hash by which two runs are compared, changes when the records do.
 
-use afterimage_engine::raft::Body;
+use afterimage_host::raft::Body;
 
 use super::super::{Digest, Record};
 use crate::check::testing::Stream;

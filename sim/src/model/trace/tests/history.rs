@@ -2,7 +2,7 @@
 //! `fail` means no effect. All `Stream` calls here start with (client, sequence). Requests add
 //! `put(key, value)` or `get(key)`, replies `wrote(version)` or `read(version, value)`.
 
-use afterimage_engine::node::Reply;
+use afterimage_host::Reply;
 
 use super::super::History;
 use crate::check::testing::Stream;

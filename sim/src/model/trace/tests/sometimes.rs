@@ -2,24 +2,18 @@
 //! tests build a short trace by hand, a `Stream` (see `check/testing.rs`), and state the labels
 //! that it must reach. A method's first number is the node; file operations are those of node 1.
 
-use std::collections::BTreeSet;
-
-use afterimage_engine::raft::Body;
-use afterimage_engine::sometimes::Spot;
-use afterimage_engine::{Event, Index, Phase, Role};
+use afterimage_host::raft::Body;
+use afterimage_host::{Event, Index, Phase, Role};
 
 use super::super::TraceEvent;
 use super::super::sometimes::{LABELS, Sometimes};
 use crate::check::testing::*;
 use crate::disk::{CrashPoint, CrashReport, FaultKind, OpKind, OpOutcome};
-use crate::execute::single;
-use crate::model::Plan;
-use crate::model::run::RunOptions;
 
 /// Checks that exactly these labels are reached, once each.
 #[track_caller]
 fn check(stream: Stream, expected: &[&str]) {
-    let mut sometimes = Sometimes::new();
+    let mut sometimes = Sometimes::default();
     for record in &stream.records() {
         sometimes.record(record);
     }
@@ -221,33 +215,4 @@ fn a_leadership_handed_over() {
     check(told().role(2, 5, Role::Leader), &["leadership-transferred"]);
     check(told().role(3, 5, Role::Leader), &[]);
     check(told().role(2, 6, Role::Leader), &[]);
-}
-
-/// The `sometimes!` marks in the engine's code (*spots*) are counted separately for each run.
-#[test]
-fn spots_are_counted_for_each_run() {
-    let text = include_str!("../../../../tests/plans/torn-tail.plan");
-    let plan: Plan = text.parse().unwrap();
-    let run = || single::run_store(&plan, &RunOptions::default()).sometimes;
-    let counts = run();
-    assert_eq!(counts, run(), "on the same thread");
-    // Test only for nonzero counts: trial recoveries on a copy of the disk add to them.
-    for (label, reached) in [
-        ("torn-tail-cut", true),
-        ("tail-copied", true),
-        ("gap-covered-by-snapshot", false),
-    ] {
-        assert_eq!(counts[label] > 0, reached, "{label}");
-    }
-    assert!(
-        !counts.contains_key("leader-lost-quorum"),
-        "needs a cluster"
-    );
-}
-
-#[test]
-fn labels_and_spots_have_unique_names() {
-    let spots = Spot::ALL.iter().map(|spot| spot.name());
-    let names: BTreeSet<&str> = LABELS.into_iter().chain(spots).collect();
-    assert_eq!(names.len(), LABELS.len() + Spot::ALL.len());
 }

@@ -1,10 +1,11 @@
 //! Tests how trace records are printed in each `Style`. `Stream` (`check/testing.rs`) builds the
 //! records by hand. The first argument of most of its methods is the node, and `2/5` is term/index.
 
-use afterimage_engine::node::Reply;
-use afterimage_engine::raft::Body;
-use afterimage_engine::store::Report;
-use afterimage_engine::{Entry, Event, Index, Membership, NodeId, Phase, Role, SnapshotMeta, Term};
+use afterimage_host::raft::Body;
+use afterimage_host::store::Report;
+use afterimage_host::{
+    Entry, Event, Index, Membership, NodeId, Phase, Reply, Role, SnapshotMeta, Term,
+};
 
 use super::super::TraceEvent;
 use super::super::text::{Style, line};
@@ -92,7 +93,7 @@ fn a_single_node() {
 fn a_cluster() {
     let entry = |term, index| Entry::command(Index(index), Term(term), [0; 9]);
     let stream = Stream::new()
-        .role(1, 2, afterimage_engine::Role::Leader)
+        .role(1, 2, afterimage_host::Role::Leader)
         .sent(
             1,
             2,
