@@ -83,7 +83,8 @@ pub fn convert_compose(options: &ComposeOptions) -> Result<Converted, String> {
     let addresses = services::move_addresses(&project, &mut tables, &mut remarks);
     let variables = references::sources(&project, &tables, addresses, &mut remarks);
     let (left_out, notes) = (lines(remarks.left_out), lines(remarks.notes));
-    let text = text::print(options, &variables, &tables, &left_out, &notes);
+    let secrets = references::moved_secrets(&project, &tables, options.dir);
+    let text = text::print(options, &variables, secrets, &tables, &left_out, &notes);
     let resolve = |file: ClusterFile| file.resolved(&text, options.dir, options.env.clone());
     if let Err(why) = ClusterFile::parse(&text).and_then(resolve) {
         let number = why

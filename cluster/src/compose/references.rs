@@ -1,10 +1,12 @@
 //! Lists the variables to which the tables refer, for the top of the cluster file.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use super::Remarks;
 use super::project::Project;
 use super::services::Table;
+use crate::file::host_files::SECRETS_DIR;
 use crate::file::interpolation::reference;
 use crate::file::{VariableSources, replace_addresses};
 
@@ -48,4 +50,20 @@ pub fn sources(
             BTreeMap::new()
         },
     }
+}
+
+/// The files of `secrets` that a service has at a path which does not say that they are secret.
+pub fn moved_secrets(project: &Project, tables: &[Table], dir: &Path) -> Vec<String> {
+    let keys = tables.iter().flat_map(|table| &table.keys);
+    let mounts = keys.filter_map(|(key, value)| value.as_table().filter(|_| *key == "mounts"));
+    let moved = mounts
+        .flatten()
+        .filter(|(target, _)| !Path::new(target).starts_with(SECRETS_DIR));
+    let moved = BTreeSet::from_iter(moved.filter_map(|(_, source)| source.as_str()));
+    let secrets = project
+        .files
+        .iter()
+        .filter(|((section, _), _)| *section == "secrets");
+    let sources = secrets.map(|(_, source)| super::volumes::relative(source, dir));
+    sources.filter(|source| moved.contains(&**source)).collect()
 }

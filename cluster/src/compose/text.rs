@@ -29,6 +29,7 @@ fn pair(key: &str, value: &toml::Value) -> String {
 pub fn print(
     options: &ComposeOptions,
     variables: &VariableSources,
+    secrets: Vec<String>,
     tables: &[Table],
     left_out: &[String],
     notes: &[String],
@@ -55,6 +56,9 @@ pub fn print(
         text += &pair("variables", &variables.names.clone().into());
         text += &pair("env_file", &env_file.clone().into());
         text += &pair("addresses", &variables.addresses.clone().into());
+    }
+    if !secrets.is_empty() {
+        text += &pair("secrets", &secrets.into());
     }
     for table in tables {
         let header = table.role.header();

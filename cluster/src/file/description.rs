@@ -33,6 +33,8 @@ pub struct ClusterFile {
     pub(crate) variable_sources: VariableSources,
     /// Empty until the file is resolved.
     pub(crate) variables: VariableValues,
+    /// The mounted files and directories whose text is masked, wherever a machine has them.
+    pub(crate) secrets: Vec<String>,
     /// The layouts and archives in which the names of images are looked up.
     pub images: Vec<String>,
     /// The test templates that may be the workload. `None` if the file does not say.

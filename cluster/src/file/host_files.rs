@@ -8,6 +8,7 @@ use std::io::{self, BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use walkdir::WalkDir;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use super::{ClusterFile, MachineCommand};
@@ -128,7 +129,8 @@ fn without_parents(path: &Path) -> Option<PathBuf> {
     )
 }
 
-const SECRETS_DIR: &str = "/run/secrets";
+/// Where Compose puts its `secrets`, unless they have a `target`.
+pub(crate) const SECRETS_DIR: &str = "/run/secrets";
 /// A larger file is no key or password.
 const SECRET_BYTES_MAX: u64 = 64 << 10;
 
@@ -146,21 +148,44 @@ impl ClusterFile {
             .collect()
     }
 
-    /// Masks the text files that are mounted where Compose puts its `secrets`.
-    pub(crate) fn mask_secret_files(&mut self, dir: &Path) {
+    /// Each file that a mount copies, with its path in the container. Like the mount, this follows links.
+    pub fn mounted_files(&self, dir: &Path) -> BTreeSet<(PathBuf, PathBuf)> {
         let images = self.all_commands().flat_map(|command| &command.image);
-        let mounts = images.flat_map(|image| &image.mounts);
-        let secrets = mounts.filter(|(target, _)| Path::new(target).starts_with(SECRETS_DIR));
-        let secrets =
-            BTreeSet::from_iter(secrets.map(|(target, source)| (target.clone(), dir.join(source))));
-        let is_small = |file: Metadata| file.is_file() && file.len() <= SECRET_BYTES_MAX;
-        for (target, path) in secrets
-            .into_iter()
-            .filter(|(_, path)| path.metadata().is_ok_and(is_small))
-        {
+        let mut files = BTreeSet::new();
+        for (target, source) in BTreeSet::from_iter(images.flat_map(|image| &image.mounts)) {
+            let source = dir.join(source);
+            // The mount reports what can't be read.
+            let entries = WalkDir::new(&source)
+                .follow_links(true)
+                .into_iter()
+                .flatten();
+            for file in entries.filter(|entry| entry.file_type().is_file()) {
+                let inner = file.path().iter().skip(source.iter().count());
+                let target = Path::new(target).iter().chain(inner).collect();
+                files.insert((target, file.into_path()));
+            }
+        }
+        files
+    }
+
+    /// Masks the mounted files that are secrets, and the secret values in mounted files of variables.
+    pub(crate) fn mask_secret_files(&mut self, dir: &Path) {
+        for (target, source) in self.mounted_files(dir) {
+            let is_declared = |secret: &String| source.starts_with(dir.join(secret));
+            let is_secret = target.starts_with(SECRETS_DIR) || self.secrets.iter().any(is_declared);
+            let is_small = |file: Metadata| file.len() <= SECRET_BYTES_MAX;
+            let has_variables = [&source, &target].into_iter().any(|path| is_env_file(path));
             // A program prints no binary key as it is, and the mount reports a file that can't be read.
-            if let Ok(text) = std::fs::read_to_string(path) {
-                self.variables.add_file(&target, &text);
+            if (is_secret || has_variables)
+                && source.metadata().is_ok_and(is_small)
+                && let Ok(text) = std::fs::read_to_string(&source)
+            {
+                let target = target.to_string_lossy();
+                if is_secret {
+                    self.variables.add_file(&target, &text);
+                } else {
+                    self.variables.add_env_file(&target, &text);
+                }
             }
         }
     }
@@ -178,6 +203,12 @@ impl ClusterFile {
         let path = has_path.then(|| ("$PATH".to_owned(), hex(xxh3_64(search_path().as_bytes()))));
         hashes.chain(path).collect()
     }
+}
+
+/// As `.env`, `.env.local` and `db.env` are.
+fn is_env_file(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    name.split('.').skip(1).any(|part| part == "env")
 }
 
 fn hash_of(path: &Path) -> io::Result<u64> {

@@ -1,7 +1,7 @@
 //! Reads a cluster file, which names the programs of the nodes and the clients.
 
 mod description;
-mod host_files;
+pub mod host_files;
 mod hosts;
 pub mod interpolation;
 mod placeholders;
@@ -78,6 +78,8 @@ struct RawFile {
     #[serde(default)]
     variables: Vec<String>,
     env_file: Option<String>,
+    #[serde(default)]
+    secrets: Vec<String>,
     #[serde(default)]
     addresses: BTreeMap<String, String>,
     node: Spanned<Vec<RawProgram>>,
@@ -227,6 +229,7 @@ fn read(text: &str, variables: &VariableValues) -> Result<ClusterFile, Mistake> 
         hosts,
         variable_sources: raw.variable_sources(),
         variables: variables.clone(),
+        secrets: raw.secrets.clone(),
         images: raw.images.clone(),
         templates: raw.templates.clone(),
         notes: (placed.iter().flat_map(|it| it.program.spans()))

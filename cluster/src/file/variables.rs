@@ -125,6 +125,11 @@ impl VariableValues {
         self.add_masks(target, text, &format!("{{{target}}}"));
     }
 
+    /// The same for only the secrets among the file's variables.
+    pub(super) fn add_env_file(&mut self, target: &str, text: &str) {
+        self.hide(secret_parts(text), &format!("{{{target}}}"));
+    }
+
     fn add_masks(&mut self, name: &str, value: &str, shown: &str) {
         let chars_min = if is_secret(name) && value.lines().count() == 1 {
             SECRET_CHARS_MIN
@@ -133,12 +138,16 @@ impl VariableValues {
         };
         let lines = value.lines().map(str::trim);
         let lines = lines.filter(|line| line.chars().count() >= chars_min);
-        let parts = secret_parts(value).into_iter();
-        let parts = parts.filter(|part| part.chars().count() >= SECRET_CHARS_MIN);
-        for text in lines.map(str::to_owned).chain(parts) {
-            let spellings = json_spellings(&text).into_iter();
-            self.masks
-                .extend(spellings.map(|spelling| (spelling, shown.to_owned())));
+        self.hide(lines.map(str::to_owned).chain(secret_parts(value)), shown);
+    }
+
+    fn hide(&mut self, texts: impl IntoIterator<Item = String>, shown: &str) {
+        for text in texts {
+            if text.chars().count() >= SECRET_CHARS_MIN {
+                let spellings = json_spellings(&text).into_iter();
+                self.masks
+                    .extend(spellings.map(|spelling| (spelling, shown.to_owned())));
+            }
         }
         self.masks.sort_by_key(|(line, _)| Reverse(line.len()));
     }

@@ -21,6 +21,7 @@ fn described(nodes: u8, faults: &[FaultClass]) -> ClusterFile {
         lag_limit_ms: None,
         episodes: 6,
         variable_sources: Default::default(),
+        secrets: Vec::new(),
         variables: Default::default(),
         machines: (1..=nodes).map(GuestRole::Node).collect(),
         servers: nodes.into(),

@@ -324,9 +324,9 @@ services:
     environment: { URL: "x://${URL}/", TOKEN: , PEER: "${PEER}" }
     healthcheck: { test: "test $IN_HEALTH = $$(cat /health)" }
     networks: { net: { ipv4_address: 10.5.0.2 } }
-    volumes: ["./start:/start", "./expected:/expected", "./health:/health"]
-    secrets: [password]
-secrets: { password: { file: password.txt } }
+    volumes: ["./start:/start", "./expected:/expected", "./health:/health", "./keys:/run/secrets/keys", "./app:/app"]
+    secrets: [password, { source: moved, target: /etc/moved }]
+secrets: { password: { file: password.txt }, moved: { file: moved.txt } }
 "#;
 const SECRETS: &str = "TOKEN=secret-1 INNER=secret-2";
 
@@ -341,6 +341,13 @@ fn with_secrets() -> Result<Shell, String> {
     shell.put("db.env", "KEY='secret-8\nsecret-9'\nCOPY=$SHARED");
     shell.put("health", "secret-6");
     shell.put("password.txt", "secret-of-a-file\n");
+    shell.put("moved.txt", "secret-with-a-target\n");
+    shell.sh("mkdir keys app", 0);
+    shell.put("keys/db", "secret-in-a-directory\n");
+    shell.put(
+        "app/.env",
+        "MODE=public-mode\nDB_PASSWORD=secret-that-is-mounted\n",
+    );
     shell.put(
         "expected",
         "secret-5|--password|secret-3 {name}|-a|secret-4 b|x://me:secret-2/|secret-1|10.0.0.1:80|\
@@ -350,7 +357,7 @@ fn with_secrets() -> Result<Shell, String> {
         "start",
         r#"printf '%s|' "$@" "$URL" "$TOKEN" "$PEER" "$KEY" "$COPY" | cmp - /expected || exit 2
         mkdir /data/lock && exec sleep 9999
-        echo "got $TOKEN $URL $1 $3 $KEY $COPY $(cat /run/secrets/password)"; exit 1"#,
+        echo "got $TOKEN $URL $1 $3 $KEY $COPY $(cat /run/secrets/password)" $(cat /etc/moved /run/secrets/keys/db /app/.env); exit 1"#,
     );
     shell.sh(
         &format!("{SECRETS} afterimage compose --images images >compose.log"),
@@ -361,6 +368,24 @@ fn with_secrets() -> Result<Shell, String> {
         0,
     );
     Ok(shell)
+}
+
+#[test]
+fn a_private_file_in_a_mounted_directory_makes_the_reports_private() {
+    let shell = require!(with_secrets());
+    let campaign = "afterimage cluster cluster.toml --seeds 1 --no-shrink --json a.json";
+    // Values from the environment would make them private anyway.
+    shell.sh(
+        &format!("printf '%s\\n' {SECRETS} | cat - .env >new; mv new .env"),
+        0,
+    );
+    for mode in ["644", "600"] {
+        let prepare = format!(
+            "umask 022; rm -f a.json; chmod -R a+rX *; chmod 644 .env; chmod {mode} keys/db"
+        );
+        shell.sh(&format!("{prepare}; {campaign}"), 1);
+        assert_eq!(shell.sh("stat -c %a a.json", 0).trim(), mode);
+    }
 }
 
 #[test]
@@ -376,6 +401,8 @@ fn a_program_gets_the_values_of_variables_and_no_output_has_them() {
         "replay seeds/*.toml --trace --html a.html --events a.jsonl",
         1,
     );
+    let of_mounts = "{/etc/moved} {/run/secrets/keys/db} MODE=public-mode DB_PASSWORD={/app/.env}";
+    assert!(shell.read("a.jsonl").contains(of_mounts), "{output}");
     shell.sh("rm -r state", 0);
     let refusal = run("replay seeds/*.toml", 2);
     assert!(refusal.contains("TOKEN={$TOKEN}"), "{refusal}");
