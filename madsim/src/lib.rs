@@ -15,9 +15,9 @@ pub use afterimage_fs::Fs;
 pub use real::*;
 #[cfg(madsim)]
 pub use sim::{
-    Cause, Crash, DiskConfig, DiskCopy, Error, Failure, NodeDisk, Report, Shrunk, Stats, Test,
-    blocking, compute, compute_on_disk, default_shrink_time, disk, hang_reads, quietly, reads,
-    show_progress, spend, step, stop_faults, test,
+    Crash, DiskConfig, DiskCopy, Error, Failure, LostOperation, NodeDisk, Report, Shrunk, Stats,
+    Test, blocking, compute, compute_on_disk, default_shrink_time, disk, hang_reads, quietly,
+    reads, show_progress, spend, step, stop_faults, test,
 };
 
 /// For `afterimage-server`. The promise of compatibility does not cover it.

@@ -19,7 +19,7 @@ pub mod tree;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::recording::{Event, Owner};
+use crate::recording::{Detail, Event, Owner};
 
 pub use hook::{CallKind, Decision, FaultHook, FileCall};
 pub use space::BLOCK;
@@ -28,10 +28,12 @@ pub use space::BLOCK;
 pub type Show = Arc<dyn Fn(&[u8]) + Send + Sync>;
 
 /// What was done in a recorded directory.
-#[derive(Debug, Clone, Default, PartialEq)]
+#[derive(Debug, Clone, Default)]
 pub struct Changes {
     /// Paths are relative to the directory.
     pub events: Vec<Event>,
+    /// See [`Recording::details`](crate::recording::Recording::details).
+    pub details: Vec<Detail>,
     /// All written bytes. Events refer to ranges of them.
     pub data: Vec<u8>,
     /// See [`Recording::owners`](crate::recording::Recording::owners).

@@ -47,7 +47,7 @@ pub(crate) use jobs::{JobRecorder, WITHOUT_NAMESPACES};
 pub(crate) use message::Rejection;
 pub(crate) use observe::{NextRun, NextRunCheck, first_word};
 pub(crate) use runner::{CheckRunner, ProgramRun};
-pub use settings::Explore;
+pub use settings::SearchOptions;
 pub(crate) use stale_locks::LockAge;
 pub(crate) use states::Acks;
 pub(crate) use unread::UnreadWrites;

@@ -14,8 +14,8 @@ use afterimage_disk::shard::Shard;
 use crate::capture::acks::AckTexts;
 use crate::capture::notes::Note;
 use crate::check::{
-    Budget, Check, Checker, Checking, Comparison, Executor, Expected, Explore, LaterSaves, Trouble,
-    UnreadWrites, trouble_in,
+    Budget, Check, Checker, Checking, Comparison, Executor, Expected, LaterSaves, SearchOptions,
+    Trouble, UnreadWrites, trouble_in,
 };
 use crate::later_saves::{LaterSaveTest, restart_beside_leftovers};
 use crate::limits::{self, MemoryWatch};
@@ -33,7 +33,7 @@ const SOUND_MAX: usize = 10_000;
 /// stopped. `watch` is called with the progress, and returns whether to go on.
 pub fn search<'a>(
     recording: &'a Recording,
-    explore: &Explore,
+    explore: &SearchOptions,
     checking: &Checking,
     earlier: &Resume,
     watch: &(dyn Fn(&Progress) -> bool + Sync),
@@ -55,7 +55,7 @@ pub fn search<'a>(
 /// Also returns whether the check has read some of the [`UnreadWrites`].
 fn search_once<'a>(
     recording: &'a Recording,
-    explore: &Explore,
+    explore: &SearchOptions,
     checking: &Checking,
     earlier: &Resume,
     watch: &(dyn Fn(&Progress) -> bool + Sync),
@@ -167,7 +167,7 @@ fn options_for(checker: &Checker<'_>, recording: &Recording, sound_max: usize) -
     options
 }
 
-fn add_settings(report: &mut TestReport, explore: &Explore, checking: &Checking) {
+fn add_settings(report: &mut TestReport, explore: &SearchOptions, checking: &Checking) {
     let (comparison, options) = (checking.comparison.as_ref(), explore.options);
     report.search = explore.describe(checking);
     report.level = Some(options.level.number());
@@ -209,7 +209,7 @@ fn share_of_second_crashes(depth: u32, time: Duration) -> (usize, Duration) {
 fn nothing_to_lose(
     recording: &Recording,
     end: &SimFs,
-    explore: &Explore,
+    explore: &SearchOptions,
     checking: &Checking,
 ) -> Result<Option<Omission>, Trouble> {
     let has_own_gap = match checking.comparison {

@@ -29,7 +29,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use afterimage_disk::explain::Progress;
 
-use crate::check::{Budget, Checking, Explore, Trouble};
+use crate::check::{Budget, Checking, SearchOptions, Trouble};
 use crate::error::TestError;
 use crate::omission::{EarlyEnd, NoTarget, Omission};
 use crate::recording::Recording;
@@ -51,7 +51,7 @@ pub use target::Faults;
 pub struct FaultSearch<'a> {
     faults: &'a Faults,
     program: &'a Program,
-    explore: &'a Explore,
+    explore: &'a SearchOptions,
     checking: &'a Checking,
 }
 
@@ -86,7 +86,7 @@ impl<'a> FaultSearch<'a> {
     pub fn new(
         faults: &'a Faults,
         program: &'a Program,
-        explore: &'a Explore,
+        explore: &'a SearchOptions,
         checking: &'a Checking,
     ) -> Self {
         FaultSearch {
@@ -98,8 +98,8 @@ impl<'a> FaultSearch<'a> {
     }
 
     /// The settings of the search without faults, which leaves at least half of the time.
-    pub fn first_search(&self) -> Explore {
-        Explore {
+    pub fn first_search(&self) -> SearchOptions {
+        SearchOptions {
             time: self.explore.time / 2,
             ..self.explore.clone()
         }

@@ -30,7 +30,9 @@ use afterimage_disk::explain::{
 };
 use afterimage_disk::recording::{Outline, appends, role, torn_logs};
 
-use crate::check::{Check, Checker, Checking, Comparison, Explore, LaterSaves, LockAge, Trouble};
+use crate::check::{
+    Check, Checker, Checking, Comparison, LaterSaves, LockAge, SearchOptions, Trouble,
+};
 use crate::faults::moment;
 use crate::omission::Omission;
 use crate::originals::named;
@@ -93,7 +95,7 @@ impl From<Trouble> for Stop {
 pub(crate) struct LaterSaveTest<'a, 'c> {
     checker: &'a Checker<'c>,
     recording: &'a Recording,
-    explore: &'a Explore,
+    explore: &'a SearchOptions,
     /// `None` if the program is not run again.
     program: Option<&'a [OsString]>,
     checking: &'a Checking,
@@ -155,7 +157,7 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
     pub fn new(
         checker: &'a Checker<'c>,
         recording: &'a Recording,
-        explore: &'a Explore,
+        explore: &'a SearchOptions,
         checking: &'a Checking,
     ) -> Result<Self, Trouble> {
         let (program, untested) = match (&checking.comparison, &checking.later_saves) {

@@ -30,7 +30,7 @@ const SET_ID: u32 = 0o6000;
 /// and times that they have on the disk. Where it has none, `rights` counts. Owners are restored
 /// only when running as root.
 pub fn lay_out(disk: &SimFs, rights: &Rights<'_>, dir: &Path) -> io::Result<()> {
-    lay_out_with(
+    lay_out_reusing(
         disk,
         tmpdir::visible_entries(disk),
         rights,
@@ -64,7 +64,7 @@ pub fn lay_out_entries(
 /// Like `lay_out`, for the given `entries`. `reuse` is asked first for each file: it may put an
 /// existing copy with the right bytes and attributes at the path, and returns whether it did. For a
 /// directory, it may put one there that is as new, except for files that it then claims.
-pub(crate) fn lay_out_with(
+pub(crate) fn lay_out_reusing(
     disk: &SimFs,
     entries: Vec<Entry>,
     rights: &Rights<'_>,

@@ -50,7 +50,7 @@ pub use capture::tree::TreeError;
 pub use capture::{CallKind, Decision, FaultHook, FileCall};
 pub use capture::{Changes, notes::leaves_out};
 pub use check::Trouble;
-pub use check::{Check, Checking, Comparison, Explore, Function, Isolation};
+pub use check::{Check, Checking, Comparison, Function, Isolation, SearchOptions};
 pub use error::TestError;
 pub use error::succeeded;
 pub use explore::search;

@@ -45,7 +45,7 @@ use crate::capture::tree::{Tree, TreeError};
 use crate::capture::{Changes, Show, owner};
 use crate::listener::Listener;
 use crate::outside::Outside;
-use crate::recording::{Detail, Existing};
+use crate::recording::Existing;
 use crate::sys::variable;
 use inode::Inode;
 use keeper::{Job, Keeper};
@@ -225,11 +225,6 @@ impl Dir {
     /// Returns what was done so far. Call this when the processes that use the directory have
     /// ended. The directory can't be used after that.
     pub fn take(&self) -> Changes {
-        self.take_with_details().0
-    }
-
-    /// Like [`Dir::take`], with what the events have no fields for.
-    pub fn take_with_details(&self) -> (Changes, Vec<Detail>) {
         self.shared.flush_memory_maps();
         let tree = self.shared.trees().remove(self.number);
         tree.map(Tree::into_changes).unwrap_or_default()

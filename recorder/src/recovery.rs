@@ -17,7 +17,7 @@ use afterimage_disk::recording::{FileNames, Outline};
 use afterimage_disk::shard::Shard;
 
 use crate::capture::notes::Note;
-use crate::check::{Checker, Executor, Explore, LockAge, Trouble, UnreadWrites, trouble_in};
+use crate::check::{Checker, Executor, LockAge, SearchOptions, Trouble, UnreadWrites, trouble_in};
 use crate::omission::Omission;
 use crate::recording::Recording;
 use crate::state_recorder::{Recorded, StateRecorder};
@@ -128,7 +128,7 @@ impl Recovery {
 /// Also returns what was left out.
 pub(crate) fn crash_recoveries(
     recording: &Recording,
-    explore: &Explore,
+    explore: &SearchOptions,
     checker: &Checker<'_>,
     first: &Explained,
 ) -> Result<(SecondCrashes, BTreeSet<Omission>), Trouble> {

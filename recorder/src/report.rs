@@ -306,7 +306,7 @@ pub struct Found {
     /// Failures that did not count: the program had printed no line yet, and the check also rejects
     /// the files from before the program started.
     pub as_before: u64,
-    /// Failures that did not count because they are known, see [`Explore::known`](crate::Explore::known).
+    /// Failures that did not count because they are known, see [`Explore::known`](crate::SearchOptions::known).
     pub set_aside: u64,
 }
 

@@ -12,7 +12,7 @@ use afterimage_disk::recording::FileNames;
 use crate::capture::Changes;
 use crate::capture::acks::AckTexts;
 use crate::check::{CheckRunner, Executor, JobRecorder, LockAge, Trouble};
-use crate::layout::lay_out_with;
+use crate::layout::lay_out_reusing;
 use crate::originals::Originals;
 use crate::outside::Outside;
 use crate::recording::{Detail, Existing, FileId, Node, Op, Recording};
@@ -44,7 +44,6 @@ pub(crate) struct StateChanges {
     before: Vec<Existing>,
     data: Arc<Vec<u8>>,
     pub changes: Changes,
-    details: Vec<Detail>,
 }
 
 impl<'a, 'c> StateRecorder<'a, 'c> {
@@ -119,7 +118,7 @@ impl<'a, 'c> StateRecorder<'a, 'c> {
         let dir = self.capture.put(&before, data.clone()).map_err(trouble)?;
         if let Dir::Ptrace(traced, ..) = &dir {
             let rights = self.program.rights();
-            lay_out_with(state, entries, &rights, dir.path(), &mut |_, _, _| false)
+            lay_out_reusing(state, entries, &rights, dir.path(), &mut |_, _, _| false)
                 .map_err(Trouble::Play)?;
             if has_tmpdir {
                 tmpdir::create_in(dir.path()).map_err(Trouble::Play)?;
@@ -147,12 +146,11 @@ impl<'a, 'c> StateRecorder<'a, 'c> {
             tracing::warn!(%error, "a run on a crash state is left out");
             return Ok((result, None));
         }
-        let (changes, details) = dir.take_with_details();
+        let changes = dir.take();
         let changes = StateChanges {
             before,
             data,
             changes,
-            details,
         };
         Ok((result, Some(changes)))
     }
@@ -169,21 +167,22 @@ impl StateChanges {
     /// A recording that starts on the crash state of `program`.
     pub fn alone(mut self, program: &Recording) -> Recording {
         let path = program.directory();
-        (self.details).splice(..0, path.and_then(|path| Detail::directory(&path)));
-        self.details.splice(..0, program.disks().details());
+        let details = &mut self.changes.details;
+        details.splice(..0, path.and_then(|path| Detail::directory(&path)));
+        details.splice(..0, program.disks().details());
         let mut recording = Recording {
             command: vec!["the recovery".to_owned()],
             before: self.before,
             data: Arc::unwrap_or_clone(self.data),
             ..Recording::default()
         };
-        append(&mut recording, self.changes, self.details);
+        append(&mut recording, self.changes);
         recording
     }
 
     /// Continues the recording of the killed program.
     pub fn after(self, mut killed: Recording) -> Recording {
-        append(&mut killed, self.changes, self.details);
+        append(&mut killed, self.changes);
         killed
     }
 }
@@ -197,11 +196,14 @@ fn trouble(error: RecordError) -> Trouble {
 }
 
 /// Appends the command's events to the recording, and shifts their data ranges to match.
-fn append(recording: &mut Recording, changes: Changes, new_details: Vec<Detail>) {
+fn append(recording: &mut Recording, changes: Changes) {
     let events = recording.events.len();
-    recording
-        .details
-        .extend(new_details.into_iter().map(|detail| detail.after(events)));
+    recording.details.extend(
+        changes
+            .details
+            .into_iter()
+            .map(|detail| detail.after(events)),
+    );
     let before = recording.push_bytes(&changes.data).start;
     for mut event in changes.events {
         if let Op::Write { data, .. } = &mut event.op {

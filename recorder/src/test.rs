@@ -11,7 +11,7 @@ use std::time::Duration;
 use afterimage_disk::disk::Profile;
 use afterimage_disk::explore::Level;
 
-use crate::check::{Check, Checking, Comparison, Explore, LaterSaves};
+use crate::check::{Check, Checking, Comparison, LaterSaves, SearchOptions};
 use crate::error::{TestError, succeeded};
 use crate::faults::Faults;
 use crate::limits::Limits;
@@ -40,7 +40,7 @@ use runner::Runner;
 #[derive(Clone)]
 pub struct Test {
     program: Program,
-    explore: Explore,
+    explore: SearchOptions,
     checking: Checking,
     /// Whether the user has chosen how the files are checked.
     has_check: bool,
@@ -58,7 +58,7 @@ impl Test {
         let program: Vec<OsString> = command.into_iter().map(Into::into).collect();
         Test {
             program: Program::new(&program).limits(Limits::default()),
-            explore: Explore::new(Check::Restart(program.clone())),
+            explore: SearchOptions::new(Check::Restart(program.clone())),
             checking: Checking {
                 later_saves: LaterSaves::Of(program),
                 ..Checking::default()

@@ -37,7 +37,6 @@ use crate::capture::tree::{ROOT, Tree};
 use crate::capture::{Changes, Show, owner};
 use crate::mount::MountPoint;
 use crate::outside::Outside;
-use crate::recording::Detail;
 use crate::sandbox::Sandbox;
 use crate::scratch::remove_tree;
 use crate::sys::variable;
@@ -253,7 +252,7 @@ impl Dir {
     }
 
     /// Returns what was done. The directory can't be used after that.
-    pub fn take_with_details(&self) -> (Changes, Vec<Detail>) {
+    pub fn take(&self) -> Changes {
         let taken = lock(&self.shared.current).take();
         taken.map_or_else(Default::default, |(_, mirror)| mirror.tree.into_changes())
     }

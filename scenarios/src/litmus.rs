@@ -17,7 +17,7 @@ use crate::{files, json};
 
 pub fn litmus(args: &LitmusArgs) -> Result<Status, Error> {
     let text = files::read_text(&args.file)?;
-    let in_suite = |error: litmus::Error| Error::in_file(&args.file, error);
+    let in_suite = |error: litmus::LitmusError| Error::in_file(&args.file, error);
     let suite: Suite = text.parse().map_err(in_suite)?;
     let (json, mut out) = args.json.open()?;
     let rows = litmus::compare(&suite, args.profile).map_err(in_suite)?;

@@ -15,7 +15,7 @@ use std::str::FromStr;
 
 use serde::Deserialize;
 
-use super::Error;
+use super::LitmusError;
 
 /// The maximum length of a file in a test, in bytes.
 pub(super) const LEN_MAX: u64 = 1 << 24;
@@ -24,35 +24,35 @@ pub(super) const START: &str = "start";
 
 #[derive(Debug, Clone, Deserialize)]
 pub struct Suite {
-    pub tests: Vec<Test>,
+    pub tests: Vec<LitmusTest>,
 }
 
 #[derive(Debug, Clone, Deserialize)]
-pub struct Test {
+pub struct LitmusTest {
     pub name: String,
     #[serde(default)]
-    pub setup: Vec<Op>,
-    pub steps: Vec<Step>,
+    pub setup: Vec<LitmusOp>,
+    pub steps: Vec<LitmusStep>,
     /// The contents that were found, by filesystem and label. See the top of this file.
     pub observed: BTreeMap<String, BTreeMap<String, Vec<BTreeMap<String, String>>>>,
 }
 
-impl Test {
-    pub(super) fn error(&self, what: String) -> Error {
+impl LitmusTest {
+    pub(super) fn error(&self, what: String) -> LitmusError {
         let test = self.name.clone();
-        Error::Test { test, what }
+        LitmusError::Test { test, what }
     }
 }
 
 #[derive(Debug, Clone, Deserialize)]
-pub struct Step {
+pub struct LitmusStep {
     pub label: String,
-    pub ops: Vec<Op>,
+    pub ops: Vec<LitmusOp>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(tag = "op", rename_all = "snake_case")]
-pub enum Op {
+pub enum LitmusOp {
     Create {
         file: String,
     },
@@ -143,9 +143,9 @@ pub enum Op {
 }
 
 impl FromStr for Suite {
-    type Err = Error;
+    type Err = LitmusError;
 
-    fn from_str(text: &str) -> Result<Self, Error> {
+    fn from_str(text: &str) -> Result<Self, LitmusError> {
         let suite: Suite = serde_json::from_str(text.trim_start_matches('\u{feff}'))?;
         for test in &suite.tests {
             let mut labels = BTreeSet::from([START]);

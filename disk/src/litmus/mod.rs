@@ -21,7 +21,7 @@ use crate::disk::{Profile, SimFs};
 
 #[cfg(test)]
 pub(crate) use file::bytes_of;
-pub use file::{Op, Step, Suite, Test};
+pub use file::{LitmusOp, LitmusStep, LitmusTest, Suite};
 pub use play::OTHER;
 
 /// If there are more distinct contents than this, they are not counted.
@@ -29,7 +29,7 @@ pub const REACHABLE_MAX: usize = 1_000_000;
 
 /// The comparison could not be run. A mismatch is no error: see [`Row::missing`].
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub enum LitmusError {
     #[error("not a litmus file: {0}")]
     Form(#[from] serde_json::Error),
     #[error("{test}: {what}")]
@@ -71,7 +71,7 @@ pub struct Observation {
 
 /// Compares what was observed on each filesystem with `profile`. Without one, compares it with the
 /// profile that has the filesystem's name, and with posix-worst.
-pub fn compare(suite: &Suite, profile: Option<Profile>) -> Result<Vec<Row>, Error> {
+pub fn compare(suite: &Suite, profile: Option<Profile>) -> Result<Vec<Row>, LitmusError> {
     let mut rows = Vec::new();
     for test in &suite.tests {
         let mut by_profile = BTreeMap::new();
@@ -102,7 +102,7 @@ struct PlayedTest {
 }
 
 impl PlayedTest {
-    fn of(test: &Test, profile: Profile) -> Result<Self, Error> {
+    fn of(test: &LitmusTest, profile: Profile) -> Result<Self, LitmusError> {
         let moments = play::moments(test, profile)?;
         let reachable = moments.values().try_fold(0, |sum: usize, moments| {
             let mut all = BTreeSet::new();
@@ -118,11 +118,11 @@ impl PlayedTest {
 
     fn row(
         &self,
-        test: &Test,
+        test: &LitmusTest,
         fs: &str,
         profile: Profile,
         observed: &BTreeMap<String, Vec<BTreeMap<String, String>>>,
-    ) -> Result<Row, Error> {
+    ) -> Result<Row, LitmusError> {
         let mut missing = Vec::new();
         for (label, contents) in observed {
             let Some(moments) = self.moments.get(label) else {

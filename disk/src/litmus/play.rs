@@ -8,7 +8,7 @@ use std::path::Path;
 use afterimage_fs::{File, FileExt, Fs, SyncMode};
 
 use super::file::{LEN_MAX, START, byte_of};
-use super::{Error, Op, Test};
+use super::{LitmusError, LitmusOp, LitmusTest};
 use crate::disk::{Allocate, Process, Profile, SimFs};
 
 /// A file with one durable byte that is there in every test. A test writes to it when it needs a
@@ -18,15 +18,16 @@ pub const OTHER: &str = "other";
 /// Maps each step's label to the disks on which the power may fail while that is the last completed
 /// step: a copy from its end, and one after each operation of the next step.
 pub(super) fn moments(
-    test: &Test,
+    test: &LitmusTest,
     profile: Profile,
-) -> Result<BTreeMap<String, Vec<SimFs>>, Error> {
+) -> Result<BTreeMap<String, Vec<SimFs>>, LitmusError> {
     let disk = SimFs::with_profile(1, profile);
     let process = disk.process();
-    let run =
-        |op: &Op| carry_out(&process, op).map_err(|error| test.error(format!("{op:?}: {error}")));
-    run(&Op::Create { file: OTHER.into() })?;
-    run(&Op::Append {
+    let run = |op: &LitmusOp| {
+        carry_out(&process, op).map_err(|error| test.error(format!("{op:?}: {error}")))
+    };
+    run(&LitmusOp::Create { file: OTHER.into() })?;
+    run(&LitmusOp::Append {
         file: OTHER.into(),
         byte: 'o',
         len: 1,
@@ -51,42 +52,46 @@ pub(super) fn moments(
     Ok(moments)
 }
 
-fn carry_out(process: &Process, op: &Op) -> io::Result<()> {
+fn carry_out(process: &Process, op: &LitmusOp) -> io::Result<()> {
     let open = |name: &str| process.open_file(Path::new(name));
     let allocate =
         |how, file: &str, offset, len| open(file)?.allocate_as(how, offset, bounded(len)?);
     match op {
-        Op::Create { file } => process.create_file(Path::new(file)).map(drop),
-        Op::Append { file, byte, len } => {
+        LitmusOp::Create { file } => process.create_file(Path::new(file)).map(drop),
+        LitmusOp::Append { file, byte, len } => {
             let file = open(file)?;
             let end = file.len()?;
             write(&file, end, *byte, *len)
         }
-        Op::Write {
+        LitmusOp::Write {
             file,
             offset,
             byte,
             len,
         } => write(&open(file)?, *offset, *byte, *len),
-        Op::SetLen { file, len } => open(file)?.set_len(bounded(*len)?),
-        Op::Allocate { file, offset, len } => allocate(Allocate::Extend, file, *offset, *len),
-        Op::PunchHole { file, offset, len } => allocate(Allocate::PunchHole, file, *offset, *len),
-        Op::ZeroRange { file, offset, len } => {
+        LitmusOp::SetLen { file, len } => open(file)?.set_len(bounded(*len)?),
+        LitmusOp::Allocate { file, offset, len } => allocate(Allocate::Extend, file, *offset, *len),
+        LitmusOp::PunchHole { file, offset, len } => {
+            allocate(Allocate::PunchHole, file, *offset, *len)
+        }
+        LitmusOp::ZeroRange { file, offset, len } => {
             let how = Allocate::ZeroRange { keep_len: false };
             allocate(how, file, *offset, *len)
         }
-        Op::Collapse { file, offset, len } => allocate(Allocate::Collapse, file, *offset, *len),
-        Op::Insert { file, offset, len } => allocate(Allocate::Insert, file, *offset, *len),
-        Op::Fsync { file } => open(file)?.sync(SyncMode::All),
-        Op::Fdatasync { file } => open(file)?.sync(SyncMode::Data),
-        Op::FsyncDir { dir } => process.sync_dir(Path::new(dir)),
-        Op::Sync => process.sync_all(),
-        Op::Rename { from, to } => process.rename(Path::new(from), Path::new(to)),
-        Op::Exchange { a, b } => process.exchange(Path::new(a), Path::new(b)),
-        Op::Link { from, to } => process.link(Path::new(from), Path::new(to)),
-        Op::CreateDir { dir } => process.create_dir(Path::new(dir)),
-        Op::RemoveDir { dir } => process.remove_dir(Path::new(dir)),
-        Op::Unlink { file } => process.unlink(Path::new(file)),
+        LitmusOp::Collapse { file, offset, len } => {
+            allocate(Allocate::Collapse, file, *offset, *len)
+        }
+        LitmusOp::Insert { file, offset, len } => allocate(Allocate::Insert, file, *offset, *len),
+        LitmusOp::Fsync { file } => open(file)?.sync(SyncMode::All),
+        LitmusOp::Fdatasync { file } => open(file)?.sync(SyncMode::Data),
+        LitmusOp::FsyncDir { dir } => process.sync_dir(Path::new(dir)),
+        LitmusOp::Sync => process.sync_all(),
+        LitmusOp::Rename { from, to } => process.rename(Path::new(from), Path::new(to)),
+        LitmusOp::Exchange { a, b } => process.exchange(Path::new(a), Path::new(b)),
+        LitmusOp::Link { from, to } => process.link(Path::new(from), Path::new(to)),
+        LitmusOp::CreateDir { dir } => process.create_dir(Path::new(dir)),
+        LitmusOp::RemoveDir { dir } => process.remove_dir(Path::new(dir)),
+        LitmusOp::Unlink { file } => process.unlink(Path::new(file)),
     }
 }
 

@@ -6,7 +6,7 @@ use afterimage_disk::recording::Stacks;
 use super::log::{Event, Log, Loss, Site};
 use super::plan::Plan;
 use super::progress::Progress;
-use super::report::{Cause, EVENTS_SHOWN, Shrunk};
+use super::report::{EVENTS_SHOWN, LostOperation, Shrunk};
 use super::runner::Run;
 use super::shrink::fails_alike;
 
@@ -65,7 +65,7 @@ pub(super) fn explain(
             if let more @ 1.. = loss.rows.len().saturating_sub(ROWS_SHOWN) {
                 lines.push(format!("{:12}(and {more} more of this operation)", ""));
             }
-            causes.extend(is_cause.then(|| Cause {
+            causes.extend(is_cause.then(|| LostOperation {
                 lost: loss.rows.join("\n"),
                 place: place(&loss.site),
             }));

@@ -39,7 +39,7 @@ pub use hangs::{compute_on_disk, hang_reads, reads};
 pub use node_disk::{NodeDisk, stop_faults};
 pub use plan::step;
 pub use quiet::quietly;
-pub use report::{Cause, Error, Failure, Report, Shrunk, Stats};
+pub use report::{Error, Failure, LostOperation, Report, Shrunk, Stats};
 pub use runner::{Test, default_shrink_time, show_progress, test};
 
 use log::Log;

@@ -183,13 +183,13 @@ pub struct Shrunk {
     /// The lines of the report: what happened, in order.
     pub events: Vec<String>,
     /// The lost operations that matter.
-    pub causes: Vec<Cause>,
+    pub causes: Vec<LostOperation>,
 }
 
 /// An operation that a power cut lost. The run was repeated with this one kept, and passed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Cause {
+pub struct LostOperation {
     /// Its rows in the report of the power cut.
     pub lost: String,
     /// Its caller, as `src/store.rs:34 in save`. `None` in a build without line tables.

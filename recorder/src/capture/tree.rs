@@ -83,17 +83,17 @@ impl Tree {
     }
 
     /// What was done. Call this when the processes that use the directory have ended.
-    pub fn into_changes(mut self) -> (Changes, Vec<Detail>) {
+    pub fn into_changes(mut self) -> Changes {
         self.record_stats();
         let mut log = self.log;
         log.end();
-        let changes = Changes {
+        Changes {
             events: log.events,
+            details: log.details,
             data: log.bytes.into_written(),
             owners: log.owners,
             notes: log.notes,
-        };
-        (changes, log.details)
+        }
     }
 
     pub fn node(&self, ino: u64) -> Result<&Node> {

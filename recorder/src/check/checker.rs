@@ -18,14 +18,14 @@ use super::observe::Observing;
 use super::oracle::{Halt, Oracle};
 use super::runner::Method;
 use super::written::WrittenCheck;
-use super::{Budget, Explore, Trouble, Verdict};
+use super::{Budget, SearchOptions, Trouble, Verdict};
 use crate::lock;
 use crate::recording::Recording;
 
 pub(crate) struct Checker<'a> {
     pub oracle: Arc<dyn Oracle<'a> + 'a>,
     pub budget: &'a Budget<'a>,
-    pub explore: &'a Explore,
+    pub explore: &'a SearchOptions,
     recording: &'a Recording,
     /// How many failures were suppressed because they match a `--known` text.
     set_aside: AtomicU64,
@@ -49,7 +49,7 @@ pub(crate) fn trouble_in(error: Option<SearchError>) -> Result<(), Trouble> {
 impl<'a> Checker<'a> {
     /// `expected`: the comparison that `checking` asks for, prepared for this recording.
     pub fn new(
-        explore: &'a Explore,
+        explore: &'a SearchOptions,
         checking: &'a Checking,
         expected: Option<Expected<'a>>,
         recording: &'a Recording,

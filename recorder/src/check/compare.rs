@@ -15,14 +15,14 @@ use crate::originals::{CACHES, is_in_cache};
 use crate::recording::{Player, Recording, prepare};
 use crate::sandbox::SandboxOptions;
 
-/// How crash states are checked, beyond what [`Explore`](crate::Explore) says.
+/// How crash states are checked, beyond what [`Explore`](crate::SearchOptions) says.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Checking {
     pub isolation: Isolation,
     /// The search ends when it takes more memory than these permit.
     pub limits: crate::limits::Limits,
-    /// Takes the place of [`Explore::check`](crate::Explore::check).
+    /// Takes the place of [`Explore::check`](crate::SearchOptions::check).
     pub comparison: Option<Comparison>,
     /// Variables that a command gets, in addition to those of this process.
     pub environment: Vec<(OsString, OsString)>,

@@ -21,7 +21,9 @@ use super::runner::Method;
 use super::state_dir::StateDir;
 use super::states::{Acks, Slot, StateFiles};
 use super::verdicts::Verdicts;
-use super::{Budget, Check, CheckRunner, Checking, Explore, LockAge, ProgramRun, Trouble, View};
+use super::{
+    Budget, Check, CheckRunner, Checking, LockAge, ProgramRun, SearchOptions, Trouble, View,
+};
 use crate::recording::Recording;
 use crate::sandbox::Refusal;
 use crate::temp_files::Kill;
@@ -29,7 +31,7 @@ use crate::{lock, tmpdir};
 
 pub(crate) struct Executor<'a> {
     method: Method<'a>,
-    explore: &'a Explore,
+    explore: &'a SearchOptions,
     checking: &'a Checking,
     budget: &'a Budget<'a>,
     /// A check takes the last one. They come before `jobs` and `files`, so that their processes end
@@ -96,7 +98,7 @@ enum Company {
 impl<'a> Executor<'a> {
     pub fn of_check(
         check: &'a Check,
-        explore: &'a Explore,
+        explore: &'a SearchOptions,
         checking: &'a Checking,
         recording: &'a Recording,
         budget: &'a Budget<'a>,
@@ -107,7 +109,7 @@ impl<'a> Executor<'a> {
 
     pub(super) fn new(
         method: Method<'a>,
-        explore: &'a Explore,
+        explore: &'a SearchOptions,
         checking: &'a Checking,
         recording: &'a Recording,
         budget: &'a Budget<'a>,

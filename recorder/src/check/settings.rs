@@ -6,9 +6,9 @@ use afterimage_disk::explain::Options;
 
 use super::{Check, Checking};
 
-/// How to explore a recording.
+/// How to search a recording.
 #[derive(Debug, Clone)]
-pub struct Explore {
+pub struct SearchOptions {
     pub check: Check,
     pub options: Options,
     /// The number of crashes in a row, at most 2. With 2, the power is also cut while the check
@@ -26,10 +26,10 @@ pub struct Explore {
     pub time: Duration,
 }
 
-impl Explore {
+impl SearchOptions {
     /// One crash at a time on ext4, for a minute at most.
     pub fn new(check: Check) -> Self {
-        Explore {
+        SearchOptions {
             check,
             options: Options::default(),
             depth: 1,

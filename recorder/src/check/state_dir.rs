@@ -15,7 +15,7 @@ use afterimage_disk::disk::{Attributes, Entry, Kind, SimFs};
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 
 use super::watch::{Uses, Watch};
-use crate::layout::lay_out_with;
+use crate::layout::lay_out_reusing;
 use crate::recording::Rights;
 use crate::scratch::remove_tree;
 use reuse::{OpenDir, Reuse};
@@ -119,7 +119,7 @@ impl StateDir {
             new_files.extend((!is_taken).then_some(wanted));
             is_taken
         };
-        lay_out_with(disk, entries.to_vec(), rights, dir, &mut take)?;
+        lay_out_reusing(disk, entries.to_vec(), rights, dir, &mut take)?;
         self.files = reuse.map(|reuse| reuse.taken).unwrap_or_default();
         if let Some(old_dir) = old_dir {
             // If something still writes there, a part may remain. It is removed after the search.

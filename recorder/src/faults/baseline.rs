@@ -9,7 +9,7 @@ use super::launch::{FaultRun, Launcher};
 use super::states::{self, Loss, Moment};
 use super::{FaultSearch, Stop, Tally};
 use crate::check::{
-    Budget, Checker, Checking, Executor, Expected, Explore, Reference, Trouble, Viewer,
+    Budget, Checker, Checking, Executor, Expected, Reference, SearchOptions, Trouble, Viewer,
 };
 use crate::omission::Omission;
 use crate::recording::Recording;
@@ -17,7 +17,7 @@ use crate::report::TestResult;
 use crate::run::Run;
 
 pub(super) struct Baseline<'a> {
-    pub explore: Explore,
+    pub explore: SearchOptions,
     checking: &'a Checking,
     /// The recorded run, if states are compared with it.
     reference: Option<Reference<'a>>,

@@ -8,14 +8,14 @@ use afterimage_disk::explain::{CheckRequest, Crash, Verdict};
 
 use super::Stop;
 use super::states::{self, Loss, Moment};
-use crate::check::{Checker, Explore, Trouble, View, Viewer};
+use crate::check::{Checker, SearchOptions, Trouble, View, Viewer};
 use crate::recording::Recording;
 
 /// The user's check, for the states of one recording.
 pub(super) struct Checks<'a> {
     pub checker: Checker<'a>,
     recording: &'a Recording,
-    explore: &'a Explore,
+    explore: &'a SearchOptions,
     /// With `--observe`: the first event of the restart, and how to see its data.
     pub restart: Option<(usize, &'a Viewer)>,
     /// By the hashes of the state, and its interval.
@@ -26,7 +26,7 @@ pub(super) struct Checks<'a> {
 }
 
 impl<'a> Checks<'a> {
-    pub fn new(checker: Checker<'a>, recording: &'a Recording, explore: &'a Explore) -> Self {
+    pub fn new(checker: Checker<'a>, recording: &'a Recording, explore: &'a SearchOptions) -> Self {
         Checks {
             checker,
             recording,

@@ -14,7 +14,7 @@ use super::inject::Injector;
 use super::target::{Planned, Target, can_fail, is_sync};
 use super::{FaultSearch, Stop, describe};
 use crate::capture::{CallKind, Decision, FaultHook, FileCall};
-use crate::check::{Budget, Explore, Trouble};
+use crate::check::{Budget, SearchOptions, Trouble};
 use crate::lock;
 use crate::recording::{Frame, Op, Recording};
 use crate::run::{Program, RecordError, Recorder, Run, RunOptions, Session};
@@ -27,7 +27,7 @@ const SUSPICIOUS: Duration = Duration::from_secs(2);
 
 pub(super) struct Launcher<'a> {
     program: &'a Program,
-    explore: &'a Explore,
+    explore: &'a SearchOptions,
     budget: &'a Budget<'a>,
     stop: &'a AtomicBool,
     recorder: &'a Recorder,

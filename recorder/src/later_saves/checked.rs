@@ -18,7 +18,7 @@ use super::restarts::{filled_at, runnable};
 use super::search::{NewSaves, search_saves};
 use super::transient::Transients;
 use super::{Stop, Tested, Untested};
-use crate::check::{Cache, Check, Checker, Checking, Executor, Explore, Trouble};
+use crate::check::{Cache, Check, Checker, Checking, Executor, SearchOptions, Trouble};
 use crate::faults::moment;
 use crate::omission::Omission;
 use crate::recording::{Op, Recording};
@@ -151,7 +151,7 @@ enum Conclusion {
 
 /// `after` gives the outcome of the run that follows so many events.
 fn conclude(
-    explore: &Explore,
+    explore: &SearchOptions,
     recording: &Recording,
     next: &Twins,
     after: &mut dyn FnMut(usize) -> Result<Outcome, Stop>,

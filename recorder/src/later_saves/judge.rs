@@ -18,7 +18,7 @@ use super::leftovers::files_of;
 use super::rerun::{Ending, Rerun, Rerunner, Start, view};
 use super::sample::{LastEvent, Sampled, Tear};
 use super::{Stop, reference};
-use crate::check::{Checker, Explore, LockAge, NextRun};
+use crate::check::{Checker, LockAge, NextRun, SearchOptions};
 use crate::faults::{Saved, Saves};
 use crate::omission::Omission;
 use crate::recording::Recording;
@@ -112,7 +112,7 @@ const ROUNDS_OF_HANG: Round = 2;
 pub(super) struct Judge<'a, 'c> {
     pub checker: &'a Checker<'c>,
     pub recording: &'a Recording,
-    pub explore: &'a Explore,
+    pub explore: &'a SearchOptions,
     pub rerunner: Rerunner<'a, 'c, 'c>,
     pub runs: &'a mut Runs,
     /// For the runs on a crash state.

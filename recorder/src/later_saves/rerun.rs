@@ -13,7 +13,7 @@ use afterimage_disk::recording::FileNames;
 use super::leftovers::{Files, files_of};
 use super::sample::{Sampled, Tear};
 use super::{Stop, reference};
-use crate::check::{Checker, Executor, Explore, LockAge, NextRun, ProgramRun, Trouble, View};
+use crate::check::{Checker, Executor, LockAge, NextRun, ProgramRun, SearchOptions, Trouble, View};
 use crate::faults::{Moment, Point, Saves, moments};
 use crate::omission::Omission;
 use crate::recording::{End, Recording};
@@ -125,7 +125,7 @@ pub(super) struct Rerunner<'a, 'c, 'e> {
     checker: &'a Checker<'c>,
     executor: &'a Executor<'e>,
     recording: &'a Recording,
-    explore: &'a Explore,
+    explore: &'a SearchOptions,
     program: &'a [OsString],
     /// `None` if the program prints nothing.
     saving_lines: Option<SavingLines>,

@@ -15,7 +15,9 @@ use afterimage_disk::recording::{Existing, Node, role};
 
 use super::leftovers::{Files, files_of};
 use super::transient::Transients;
-use crate::check::{Budget, Check, Checking, Comparison, Executor, Explore, LaterSaves, Trouble};
+use crate::check::{
+    Budget, Check, Checking, Comparison, Executor, LaterSaves, SearchOptions, Trouble,
+};
 use crate::faults::moment;
 use crate::omission::Omission;
 use crate::originals::named;
@@ -59,7 +61,7 @@ pub(crate) struct Restarts {
 pub(crate) fn restart_beside_leftovers(
     recording: &Recording,
     end: &SimFs,
-    explore: &Explore,
+    explore: &SearchOptions,
     checking: &Checking,
     budget: &Budget<'_>,
 ) -> Result<Restarts, Trouble> {
@@ -184,7 +186,7 @@ pub(super) fn runnable<'c>(
 fn leftovers(
     recording: &Recording,
     transients: &Transients<'_>,
-    explore: &Explore,
+    explore: &SearchOptions,
     checking: &Checking,
 ) -> Vec<Leftover> {
     // With an observer, the whole test of later saves covers them.
@@ -288,7 +290,7 @@ struct Restarter<'a> {
     kept: Vec<String>,
     /// See [`saved_roles`].
     saved: BTreeSet<String>,
-    explore: &'a Explore,
+    explore: &'a SearchOptions,
 }
 
 struct Restart {

@@ -17,7 +17,7 @@ use crate::capture::{Changes, Show, notes::Note, owner};
 use crate::listener::Listener;
 use crate::mount::{self, Mount};
 use crate::outside::Outside;
-use crate::recording::{Detail, End, Existing, Recording};
+use crate::recording::{End, Existing, Recording};
 use crate::sandbox::{OwnMount, Sandbox};
 use crate::supervisor::Supervisor;
 use crate::tmpdir;
@@ -284,10 +284,10 @@ impl Dir<'_> {
     }
 
     /// Returns what was done. The directory can't be used after that.
-    pub fn take_with_details(&self) -> (Changes, Vec<Detail>) {
+    pub fn take(&self) -> Changes {
         match self {
-            Dir::Fuse(dir, _) => dir.take_with_details(),
-            Dir::Ptrace(dir, ..) => dir.take_with_details(),
+            Dir::Fuse(dir, _) => dir.take(),
+            Dir::Ptrace(dir, ..) => dir.take(),
         }
     }
 }

@@ -389,7 +389,8 @@ impl Session<'_> {
 
     pub fn finish(self) -> Result<Recording, RecordError> {
         let file = self.dir.with_tree(|tree| tree.log.bytes.file());
-        let (mut changes, mut details) = self.dir.take_with_details();
+        let mut changes = self.dir.take();
+        let mut details = changes.details;
         details.splice(..0, self.has_copies.then_some(Detail::Copies { at: 0 }));
         guard::result(&self.guard)?;
         if let Some(file) = &file {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use afterimage_prerequisites::require;
 use afterimage_recorder::recording::Op;
 use afterimage_recorder::{
-    Backend, Changes, Check, Checking, Explore, Program, Resume, leaves_out, record, search,
+    Backend, Changes, Check, Checking, Program, Resume, SearchOptions, leaves_out, record, search,
 };
 
 use super::fidelity::compile;
@@ -171,7 +171,7 @@ fn a_recovery_that_syncs_before_a_completion_makes_the_search_incomplete() {
     for (steps, expected) in [("collect fsync", true), ("fsync collect", false)] {
         let binary = BINARY.display();
         let check = format!("cd \"$1\" && '{binary}' direct open aio=4096 submit {steps} #");
-        let mut options = Explore::new(Check::Command(check));
+        let mut options = SearchOptions::new(Check::Command(check));
         options.depth = 2;
         options.time = Duration::from_hours(1);
         let result = search(

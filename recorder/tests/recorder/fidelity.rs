@@ -12,7 +12,7 @@ use afterimage_disk::explain::{Crash, CrashState};
 use afterimage_prerequisites::{program, require};
 use afterimage_recorder::recording::{End, Recording, finished};
 use afterimage_recorder::{
-    Backend, Check, Checking, Explore, Program, Resume, lay_out, leaves_out, record, search,
+    Backend, Check, Checking, Program, Resume, SearchOptions, lay_out, leaves_out, record, search,
 };
 
 use crate::machine::{recorder, stacks};
@@ -56,7 +56,7 @@ fn durable_pages(recording: &Recording) -> [bool; 2] {
 fn findings(recording: &Recording, check: Check) -> usize {
     let result = search(
         recording,
-        &Explore::new(check),
+        &SearchOptions::new(check),
         &Checking::default(),
         &Resume::default(),
         &|_| true,

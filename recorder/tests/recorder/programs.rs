@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 use afterimage_prerequisites::require;
 use afterimage_recorder::recording::{End, Recording};
 use afterimage_recorder::{
-    Backend, Check, Checking, Explore, Outcome, Program, RecordError, Resume, Test, record, search,
+    Backend, Check, Checking, Outcome, Program, RecordError, Resume, SearchOptions, Test, record,
+    search,
 };
 use insta::assert_snapshot;
 
@@ -297,9 +298,9 @@ fn a_search_that_was_told_once_to_stop_tries_no_second_crash() {
     let recording = run(&shell("echo 1 > a; echo 2 > b"));
     // The check writes, so a second crash could hit it. `#` hides the arguments appended to it.
     let check = Check::Command("touch \"$1/opened\" #".into());
-    let explore = Explore {
+    let explore = SearchOptions {
         depth: 2,
-        ..Explore::new(check)
+        ..SearchOptions::new(check)
     };
     let was_told = AtomicBool::new(false);
     let result = search(
@@ -446,9 +447,9 @@ fn files_with_known_failures_are_not_called_sound() {
         _ if printed.is_empty() => Ok(()),
         _ => Err("a is lost".to_owned()),
     };
-    let explore = Explore {
+    let explore = SearchOptions {
         known: vec!["is lost".to_owned()],
-        ..Explore::new(Check::Function(Arc::new(check)))
+        ..SearchOptions::new(Check::Function(Arc::new(check)))
     };
     let result = search(
         &recording,

@@ -47,6 +47,7 @@ pub fn recorded_program(program: &Program) -> Changes {
     assert_eq!(recording.end, End::Exit(0));
     Changes {
         events: recording.events,
+        details: recording.details,
         data: recording.data,
         owners: recording.owners,
         notes: recording.notes,
