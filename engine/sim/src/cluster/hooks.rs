@@ -7,7 +7,7 @@ use afterimage_sim::disk::{Damage, DamageKind, OpOutcome, OpRecord};
 use afterimage_sim::execute::protocol::{CallResult, Hooks, Machine, ProtocolEvent};
 use afterimage_sim::execute::world::{Link, Members};
 use afterimage_sim::member::{Claim, Error, Start};
-use afterimage_sim::plan::{Action, timeout_us};
+use afterimage_sim::plan::{Action, Plan, timeout_us};
 use afterimage_sim::protocol::AnyMessage;
 use afterimage_sim::trace::{Contents, TraceEvent};
 use afterimage_sim::walkthrough::StepNote;
@@ -187,8 +187,8 @@ impl Hooks for EngineHooks {
         forks::has_left_fault_model(run) && forks::is_refused(run, to, envelope(message))
     }
 
-    fn pads_with_zeros(run: &EngineRun) -> bool {
-        run.world.plan.node.zeros
+    fn pads_with_zeros(plan: &Plan) -> bool {
+        plan.node.zeros
     }
 
     fn take_step_on(run: &mut EngineRun, node: NodeId, step_index: usize) -> Option<StepNote> {

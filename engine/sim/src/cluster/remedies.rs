@@ -201,7 +201,7 @@ fn start_one_by_one(run: &mut EngineRun) {
         }
     }
     run.world.healed_us = Some(run.world.now_us + after_us);
-    run.write_once_more();
+    run.clients.write_once_more(&mut run.world);
     run.world.queue_in(after_us, ProtocolEvent::CheckConverged);
 }
 

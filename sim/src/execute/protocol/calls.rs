@@ -5,10 +5,13 @@ use std::mem;
 
 use afterimage_host::{NodeId, Term};
 
+use super::clients::ClientEvent;
 use super::process::{CallResult, Command};
-use super::{Hooks, ProtocolRun};
+use super::{ClusterWorld, Hooks, ProtocolRun};
+use crate::check::Fact;
 use crate::check::available::Condition;
 use crate::disk::{OpKind, OpRecord};
+use crate::execute::states::Trigger;
 use crate::execute::watchdog::watched;
 use crate::execute::world::{self, Members};
 use crate::model::member::erased::{AnyMessage, AnyOut};
@@ -92,6 +95,19 @@ impl<H: Hooks> ProtocolRun<H> {
         self.after_call(node, outcome, None);
     }
 
+    pub(super) fn handle_client(&mut self, index: usize, event: ClientEvent) {
+        let leader = matches!(event, ClientEvent::Timeout(_))
+            .then(|| self.leader())
+            .flatten();
+        if let Some((node, request)) = self.clients.handle(&mut self.world, index, event, leader)
+            && self.world.machine(node).is_up()
+        {
+            self.world.recorder.fact(node, Fact::Request(&request));
+            self.note_state(node, Trigger::Request(request.kind));
+            self.handle(node, Input::Request(request));
+        }
+    }
+
     /// Acts on the outcome of a call: ends the process if it crashed, or else sends its outputs and
     /// schedules its tasks. `ran` is the background task that the call stepped, if any.
     pub(super) fn after_call(&mut self, node: NodeId, outcome: CallResult, ran: Option<usize>) {
@@ -159,7 +175,7 @@ impl<H: Hooks> ProtocolRun<H> {
         // A planned power cut may wait for a new term. A rise from 0 is not one: after a boot, the
         // member only restores its old term.
         if status.term > before.term && before.term > Term(0) {
-            self.arm_waiting_crash(node, CountFrom::NewTerm);
+            self.world.arm_waiting_crash(node, CountFrom::NewTerm);
         }
         // A member that exposes its log to the Raft checkers emits its own role events.
         let led_before = before.leader && before.term == status.term;
@@ -175,13 +191,17 @@ impl<H: Hooks> ProtocolRun<H> {
         }
         for output in outputs.drain(..) {
             match output {
-                Output::Uses { to, connection } => self.use_connection((node, to), connection),
+                Output::Uses { to, connection } => {
+                    self.connections.use_connection((node, to), connection)
+                }
                 Output::Send { to, message } => self.send(node, to, message),
                 Output::Reply {
                     client,
                     sequence,
                     reply,
-                } => self.send_reply(node, client, sequence, reply),
+                } => self
+                    .clients
+                    .send_reply(&mut self.world, node, client, sequence, reply),
             }
         }
         self.out.0 = outputs;
@@ -220,7 +240,7 @@ impl<H: Hooks> ProtocolRun<H> {
 
         for event in events.drain(..) {
             // Arms or disarms a planned power cut that aims at a phase, such as a segment roll.
-            self.watch_phase(node, &event);
+            self.world.watch_phase(node, &event);
             H::before_event(self, node, &event);
             self.record(Some(node), TraceEvent::Engine(event));
         }
@@ -232,7 +252,7 @@ impl<H: Hooks> ProtocolRun<H> {
     fn record_ops(&mut self, node: NodeId) -> (u64, u64) {
         let mut ops = mem::take(&mut self.ops);
         let opening = !self.world.machine(node).is_up();
-        let duration_us = self.draw_duration_us(node, &ops);
+        let duration_us = draw_duration_us(&mut self.world, node, &ops);
         self.world.fs_ops += ops.len() as u64;
         for op in ops.drain(..) {
             self.world.op_stats.count(opening, &op);
@@ -241,27 +261,31 @@ impl<H: Hooks> ProtocolRun<H> {
         self.ops = ops;
         duration_us
     }
+}
 
-    /// How long `ops`, the latest operations of this node's disk, take together, and how long the
-    /// disk stalls besides.
-    fn draw_duration_us(&mut self, node: NodeId, ops: &[OpRecord]) -> (u64, u64) {
-        let first_number = self.world.machine(node).disk.op_count() - ops.len() as u64;
-        let timing = &self.world.plan.disk;
-        let (mut took_us, mut stalled_us) = (0, 0);
-        for (op_number, op) in (first_number..).zip(ops) {
-            let (low, high) = match op.kind {
-                OpKind::Sync | OpKind::SyncDir => (timing.sync_us_min, timing.sync_us_max),
-                _ => (timing.op_us_min, timing.op_us_max),
-            };
-            let draw = |nth_draw| hash(&[self.world.plan.seed, node.0, op_number, nth_draw]);
-            took_us += low + draw(0) % (high.saturating_sub(low) + 1);
-            if !timing.stall.is_never() && !self.world.is_healed() && timing.stall.holds(draw(1)) {
-                stalled_us += draw(2) % (timing.stall_us_max + 1);
-                self.world.recorder.fault("disk-stall");
-            }
+/// How long `ops`, the latest operations of this node's disk, take together, and how long the
+/// disk stalls besides.
+fn draw_duration_us<H: Hooks>(
+    world: &mut ClusterWorld<H>,
+    node: NodeId,
+    ops: &[OpRecord],
+) -> (u64, u64) {
+    let first_number = world.machine(node).disk.op_count() - ops.len() as u64;
+    let timing = &world.plan.disk;
+    let (mut took_us, mut stalled_us) = (0, 0);
+    for (op_number, op) in (first_number..).zip(ops) {
+        let (low, high) = match op.kind {
+            OpKind::Sync | OpKind::SyncDir => (timing.sync_us_min, timing.sync_us_max),
+            _ => (timing.op_us_min, timing.op_us_max),
+        };
+        let draw = |nth_draw| hash(&[world.plan.seed, node.0, op_number, nth_draw]);
+        took_us += low + draw(0) % (high.saturating_sub(low) + 1);
+        if !timing.stall.is_never() && !world.is_healed() && timing.stall.holds(draw(1)) {
+            stalled_us += draw(2) % (timing.stall_us_max + 1);
+            world.recorder.fault("disk-stall");
         }
-        (took_us, stalled_us)
     }
+    (took_us, stalled_us)
 }
 
 /// `panicked at FILE:LINE:COLUMN: MESSAGE`. The place is unknown if the user has replaced the hook.

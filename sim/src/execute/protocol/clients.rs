@@ -1,19 +1,21 @@
 //! The simulated clients. Each retries its current operation, at other members if need be, until it
 //! is answered. Members recognise a retry by its client and sequence number, so that it is applied
 //! at most once; if they can't, the client puts a new value instead.
-//! The world's event loop calls `handle_client` for each `ClientEvent`.
+//! The world's event loop calls [`Clients::handle`] for each `ClientEvent`.
 
 use afterimage_host::{NodeId, Reply, Request};
 
-use super::{Hooks, ProtocolEvent, ProtocolRun};
-use crate::execute::world::Members;
+use super::{ClusterWorld, Hooks, ProtocolEvent};
+use crate::check::Fact;
+use crate::model::Plan;
 use crate::model::kv::{self, Operation};
-use crate::model::member::Input;
 use crate::model::plan::Workload;
+use crate::model::protocol::Protocol;
 use crate::model::trace::TraceEvent;
 use crate::model::walkthrough::events::About;
 use crate::rng::{SimRng, hash};
 
+const START_US: u64 = 100_000;
 /// The one-way latency between a client and a member.
 const CLIENT_LATENCY_US: u64 = 300;
 /// The time until a client repeats a request that a member refused.
@@ -48,15 +50,15 @@ pub enum ClientEvent {
 type Attempt = u64;
 
 #[derive(Debug)]
-pub(super) struct Client {
-    pub id: u64,
+struct Client {
+    id: u64,
     /// Counts its operations.
-    pub sequence: u64,
+    sequence: u64,
     /// The operation that waits for its answer.
-    pub outstanding: Option<Request>,
+    outstanding: Option<Request>,
     attempt: Attempt,
     /// The member that gave the last answer, or that was last named as the leader.
-    pub leader: Option<NodeId>,
+    leader: Option<NodeId>,
     /// Whether it never writes.
     is_reader: bool,
     rng: SimRng,
@@ -65,11 +67,11 @@ pub(super) struct Client {
     /// and an overdue client gets the longest.
     given_up: u64,
     /// The repeated requests that members have worked off since then, after the first answer.
-    pub surplus_answers: u64,
+    surplus_answers: u64,
 }
 
 impl Client {
-    pub fn new(seed: u64, id: u64, is_reader: bool) -> Self {
+    fn new(seed: u64, id: u64, is_reader: bool) -> Self {
         Client {
             id,
             sequence: 0,
@@ -85,7 +87,7 @@ impl Client {
     }
 
     /// Draws the next operation, and how many bytes of padding a put carries.
-    pub fn draw(&mut self, workload: &Workload) -> (Operation, usize) {
+    fn draw(&mut self, workload: &Workload) -> (Operation, usize) {
         let key = self.rng.below(u64::from(workload.keys.max(1))) as u32;
         if self.is_reader || self.rng.chance(workload.reads) {
             return (Operation::Get { key }, 0);
@@ -96,7 +98,7 @@ impl Client {
 
     /// A put of a value that no other operation of the run writes, so that the checkers can tell
     /// what a read has seen.
-    pub fn put(&mut self, key: u32) -> Operation {
+    fn put(&mut self, key: u32) -> Operation {
         self.puts += 1;
         Operation::Put {
             key,
@@ -104,12 +106,12 @@ impl Client {
         }
     }
 
-    pub fn think_us(&mut self, workload: &Workload) -> u64 {
+    fn think_us(&mut self, workload: &Workload) -> u64 {
         self.rng.between(0, workload.think_ms_max * 1000)
     }
 
     /// The member to ask: the supposed leader, or a random one.
-    pub fn target(&mut self, machines: u64) -> NodeId {
+    fn target(&mut self, machines: u64) -> NodeId {
         match self.leader {
             Some(id) if id.0 >= 1 && id.0 <= machines => id,
             _ => NodeId(1 + self.rng.below(machines)),
@@ -124,77 +126,150 @@ impl Client {
     }
 }
 
-impl<H: Hooks> ProtocolRun<H> {
-    pub(super) fn handle_client(&mut self, index: usize, event: ClientEvent) {
+/// A client's ID is its place here, counted from 1.
+pub struct Clients {
+    all: Vec<Client>,
+    may_repeat_puts: bool,
+    copies_puts: bool,
+    pads_with_zeros: bool,
+}
+
+impl Clients {
+    pub fn new(plan: &Plan, protocol: &Protocol, pads_with_zeros: bool) -> Self {
+        let writers = u64::from(plan.workload.clients);
+        let ids = 1..=writers + u64::from(plan.workload.readers);
+        Clients {
+            all: ids
+                .map(|id| Client::new(plan.seed, id, id > writers))
+                .collect(),
+            may_repeat_puts: protocol.deduplicates,
+            copies_puts: protocol.keeps_client_contract,
+            pads_with_zeros,
+        }
+    }
+
+    pub fn start<H: Hooks>(&self, world: &mut ClusterWorld<H>) {
+        for index in 0..self.all.len() {
+            let event = ClientEvent::Invoke;
+            world.queue_in(START_US, ProtocolEvent::Client { index, event });
+        }
+    }
+
+    /// One more client writes, to show that the cluster makes progress.
+    pub fn write_once_more<H: Hooks>(&mut self, world: &mut ClusterWorld<H>) {
+        let id = self.all.len() as u64 + 1;
+        let mut client = Client::new(world.plan.seed, id, /* is_reader */ false);
+        let operation = client.put(/* key */ 0);
+        self.all.push(client);
+        self.invoke(world, self.all.len() - 1, operation, /* padding */ 0);
+    }
+
+    /// How many operations they have begun.
+    pub fn operations(&self) -> u64 {
+        self.all.iter().map(|client| client.sequence).sum()
+    }
+
+    /// The members that they take for the leader.
+    pub fn supposed_leaders(&self) -> impl Iterator<Item = NodeId> {
+        self.all.iter().filter_map(|client| client.leader)
+    }
+
+    /// The repeated requests that members have worked off since the faults ended.
+    pub fn surplus_answers(&self) -> u64 {
+        self.all.iter().map(|client| client.surplus_answers).sum()
+    }
+
+    /// The client and the sequence number of an operation that waits for its answer.
+    pub fn unanswered(&self) -> Option<(u64, u64)> {
+        let waiting = self
+            .all
+            .iter()
+            .find(|client| client.outstanding.is_some())?;
+        Some((waiting.id, waiting.sequence))
+    }
+
+    /// Returns the request that reaches a member, if one does. `leader` is needed only for a timeout.
+    pub fn handle<H: Hooks>(
+        &mut self,
+        world: &mut ClusterWorld<H>,
+        index: usize,
+        event: ClientEvent,
+        leader: Option<NodeId>,
+    ) -> Option<(NodeId, Request)> {
         match event {
             ClientEvent::Invoke => {
                 // Once the faults have ended, no new load is generated, so the cluster can settle.
-                if !self.world.is_healed() {
-                    let (operation, padding) = self.clients[index].draw(&self.world.plan.workload);
-                    self.invoke(index, operation, padding);
+                if !world.is_healed() {
+                    let (operation, padding) = self.all[index].draw(&world.plan.workload);
+                    self.invoke(world, index, operation, padding);
                 }
             }
-            ClientEvent::Retry => self.retry(index),
+            ClientEvent::Retry => self.retry(world, index),
             ClientEvent::Arrive(node, attempt) => {
-                if let Some(request) = self.clients[index].request_of(attempt).cloned() {
-                    self.copy_put(index, node, &request);
-                    self.deliver_request(node, request);
+                if let Some(request) = self.all[index].request_of(attempt).cloned() {
+                    self.copy_put(world, index, node, &request);
+                    return Some((node, request));
                 }
             }
             ClientEvent::ArriveLate(node, request) => {
-                if !self.world.is_healed() {
-                    self.deliver_request(node, *request);
+                if !world.is_healed() {
+                    return Some((node, *request));
                 }
             }
             ClientEvent::Timeout(attempt) => {
                 // The time limit to converge must not depend on luck: a client might choose
                 // members that stay down, again and again. So once the faults are over, it is told
                 // the leader.
-                let leader = self.leader().filter(|_| self.world.is_healed());
-                let gives_up = self.world.is_healed() && !self.protocol.deduplicates;
-                let client = &mut self.clients[index];
+                let leader = leader.filter(|_| world.is_healed());
+                let gives_up = world.is_healed() && !self.may_repeat_puts;
+                let client = &mut self.all[index];
                 if client.request_of(attempt).is_some() {
                     client.leader = leader;
                     client.given_up += u64::from(gives_up);
-                    self.retry(index);
+                    self.retry(world, index);
                 }
             }
             ClientEvent::Reply {
                 node,
                 sequence,
                 reply,
-            } => self.receive_reply(index, node, sequence, reply),
+            } => self.receive_reply(world, index, node, sequence, reply),
         }
-    }
-
-    fn deliver_request(&mut self, node: NodeId, request: Request) {
-        if self.world.machine(node).is_up() {
-            self.observe_request(node, &request);
-            self.handle(node, Input::Request(request));
-        }
+        None
     }
 
     /// A step that holds copies of all messages to a member also holds those of its clients' puts.
     /// Only a member that keeps the client's contract has to recognise them.
-    fn copy_put(&mut self, index: usize, node: NodeId, request: &Request) {
-        if self.protocol.keeps_client_contract
-            && let Some(held_us) = self.copies_held_for(node)
-            && self.protocol.deduplicates
+    fn copy_put<H: Hooks>(
+        &mut self,
+        world: &mut ClusterWorld<H>,
+        index: usize,
+        node: NodeId,
+        request: &Request,
+    ) {
+        if self.copies_puts
+            && let Some(held_us) = world.copies_held_for(node)
+            && self.may_repeat_puts
             && let Some(Operation::Put { .. }) = Operation::of(request)
         {
             let event = ClientEvent::ArriveLate(node, Box::new(request.clone()));
-            self.world
-                .queue_in(held_us, ProtocolEvent::Client { index, event });
+            world.queue_in(held_us, ProtocolEvent::Client { index, event });
         }
     }
 
-    pub fn invoke(&mut self, index: usize, operation: Operation, padding: usize) {
+    fn invoke<H: Hooks>(
+        &mut self,
+        world: &mut ClusterWorld<H>,
+        index: usize,
+        operation: Operation,
+        padding: usize,
+    ) {
         let (kind, mut body) = kv::encode(&operation, padding);
-        if H::pads_with_zeros(self) && matches!(operation, Operation::Put { .. }) {
+        if self.pads_with_zeros && matches!(operation, Operation::Put { .. }) {
             let padding_at = body.len() - padding;
             body[padding_at..].fill(0);
         }
-        let client = &mut self.clients[index];
+        let client = &mut self.all[index];
         client.sequence += 1;
         client.outstanding = Some(Request {
             client: client.id,
@@ -208,38 +283,43 @@ impl<H: Hooks> ProtocolRun<H> {
             kind,
             operation,
         };
-        self.record(None, invoke);
-        self.send_request(index);
+        world.record_without_node(invoke);
+        self.send_request(world, index);
     }
 
     /// The client repeats its call at this member now. `client` is its id, which counts from 1.
-    pub(super) fn redirect(&mut self, client: u64, node: NodeId) {
+    pub(super) fn redirect<H: Hooks>(
+        &mut self,
+        world: &mut ClusterWorld<H>,
+        client: u64,
+        node: NodeId,
+    ) {
         let index = client as usize - 1;
-        self.clients[index].leader = Some(node);
+        self.all[index].leader = Some(node);
         // A client that gives each put up sooner than a round trip would never see an answer.
-        if !self.protocol.deduplicates {
-            self.clients[index].given_up = PATIENCE_MS;
+        if !self.may_repeat_puts {
+            self.all[index].given_up = PATIENCE_MS;
         }
-        self.retry(index);
+        self.retry(world, index);
     }
 
-    fn retry(&mut self, index: usize) {
-        let may_repeat = self.protocol.deduplicates;
-        let client = &mut self.clients[index];
+    fn retry<H: Hooks>(&mut self, world: &mut ClusterWorld<H>, index: usize) {
+        let may_repeat = self.may_repeat_puts;
+        let client = &mut self.all[index];
         if !may_repeat
             && let Some(request) = &client.outstanding
             && let Some(Operation::Put { key, .. }) = Operation::of(request)
         {
             let put = client.put(key);
-            return self.invoke(index, put, /* padding */ 0);
+            return self.invoke(world, index, put, /* padding */ 0);
         }
-        self.send_request(index);
+        self.send_request(world, index);
     }
 
     /// Sends the outstanding operation, for the first time or again.
-    fn send_request(&mut self, index: usize) {
-        let machines = self.world.machines.len() as u64;
-        let client = &mut self.clients[index];
+    fn send_request<H: Hooks>(&mut self, world: &mut ClusterWorld<H>, index: usize) {
+        let machines = world.machines.len() as u64;
+        let client = &mut self.all[index];
         let node = client.target(machines);
         if client.outstanding.is_none() {
             return;
@@ -249,34 +329,58 @@ impl<H: Hooks> ProtocolRun<H> {
         let timeout = ClientEvent::Timeout(client.attempt);
         // Each new value is new load, and clients with a short timeout could keep the log from ever
         // catching up. So they wait longer each time.
-        let timeout_ms = self.world.plan.workload.timeout_ms.max(1);
+        let timeout_ms = world.plan.workload.timeout_ms.max(1);
         let timeout_us =
             (timeout_ms * (1 + client.given_up)).min(timeout_ms.max(PATIENCE_MS)) * 1000;
         for (delay_us, event) in [(CLIENT_LATENCY_US, arrive), (timeout_us, timeout)] {
-            self.world
-                .queue_in(delay_us, ProtocolEvent::Client { index, event });
+            world.queue_in(delay_us, ProtocolEvent::Client { index, event });
         }
     }
 
     /// A member answers a client. `client` is its id, which counts from 1.
-    pub(super) fn send_reply(&mut self, node: NodeId, client: u64, sequence: u64, reply: Reply) {
-        if let (Some(walkthrough), Reply::Done(_)) = (self.world.recorder.walkthrough(), &reply) {
+    pub(super) fn send_reply<H: Hooks>(
+        &mut self,
+        world: &mut ClusterWorld<H>,
+        node: NodeId,
+        client: u64,
+        sequence: u64,
+        reply: Reply,
+    ) {
+        if let (Some(walkthrough), Reply::Done(_)) = (world.recorder.walkthrough(), &reply) {
             walkthrough.answer(node, (client, sequence));
         }
-        self.observe_reply(node, (client, sequence), &reply);
+        if world
+            .recorder
+            .fact(node, Fact::Replies((client, sequence), &reply))
+        {
+            // The run ends here, and its explanation begins at a record.
+            world.recorder.annotate(About::AnsweredBy(node));
+            let reply = reply.clone();
+            world.record_without_node(TraceEvent::Reply {
+                client,
+                sequence,
+                reply,
+            });
+        }
         let event = ClientEvent::Reply {
             node,
             sequence,
             reply,
         };
         let index = client as usize - 1;
-        self.world
-            .queue_in(CLIENT_LATENCY_US, ProtocolEvent::Client { index, event });
+        world.queue_in(CLIENT_LATENCY_US, ProtocolEvent::Client { index, event });
     }
 
-    fn receive_reply(&mut self, index: usize, node: NodeId, sequence: u64, reply: Reply) {
-        let was_work = self.world.is_healed() && !matches!(reply, Reply::NotLeader { .. });
-        let client = &mut self.clients[index];
+    fn receive_reply<H: Hooks>(
+        &mut self,
+        world: &mut ClusterWorld<H>,
+        index: usize,
+        node: NodeId,
+        sequence: u64,
+        reply: Reply,
+    ) {
+        let was_work = world.is_healed() && !matches!(reply, Reply::NotLeader { .. });
+        let client = &mut self.all[index];
         if client.sequence != sequence || client.outstanding.is_none() {
             let repeats = client.attempt.saturating_sub(client.sequence);
             client.surplus_answers = repeats.min(client.surplus_answers + u64::from(was_work));
@@ -286,10 +390,7 @@ impl<H: Hooks> ProtocolRun<H> {
             Reply::Done(_) => {
                 client.outstanding = None;
                 client.leader = Some(node);
-                (
-                    client.think_us(&self.world.plan.workload),
-                    ClientEvent::Invoke,
-                )
+                (client.think_us(&world.plan.workload), ClientEvent::Invoke)
             }
             Reply::NotLeader { leader } => {
                 client.leader = *leader;
@@ -303,10 +404,9 @@ impl<H: Hooks> ProtocolRun<H> {
                 sequence,
                 reply,
             };
-            self.world.recorder.annotate(About::AnsweredBy(node));
-            self.record(None, done);
+            world.recorder.annotate(About::AnsweredBy(node));
+            world.record_without_node(done);
         }
-        self.world
-            .queue_in(delay_us, ProtocolEvent::Client { index, event });
+        world.queue_in(delay_us, ProtocolEvent::Client { index, event });
     }
 }

@@ -5,12 +5,10 @@ use std::collections::{BTreeMap, VecDeque};
 
 use afterimage_host::NodeId;
 
-use super::mail::Mail;
-use super::process::Command;
-use super::{Hooks, ProtocolEvent, ProtocolRun};
-use crate::execute::world::{Link, Members};
-use crate::model::member::{Claim, Connection, Output};
-use crate::model::trace::TraceEvent;
+use super::mail::{DISCONNECTED, Mail};
+use super::{ClusterWorld, Hooks, ProtocolEvent};
+use crate::execute::world::{Fate, Link};
+use crate::model::member::Connection;
 use crate::rng::hash;
 
 /// How often members without a connection try to get one.
@@ -18,11 +16,30 @@ const CONNECT_US: u64 = 20_000;
 /// The longest time until an end learns of a break.
 const NOTICE_US_MAX: u64 = 50_000;
 
-pub(super) type Streams<N> = BTreeMap<Link, Stream<N>>;
+#[derive(Default)]
+pub(super) struct Connections<N> {
+    streams: BTreeMap<Link, Stream<N>>,
+}
+
+/// What reaches one end of a connection.
+pub(super) enum Arrival<N> {
+    Mail {
+        mail: Mail<N>,
+        connection: u64,
+    },
+    /// Its connection has ended.
+    LostMail(Mail<N>),
+    Notice {
+        change: Connection,
+        connection: u64,
+    },
+    /// A notice for a process that has ended.
+    Nothing,
+}
 
 /// One direction of the connections between two members. They are numbered from 1.
 #[derive(Default)]
-pub(super) struct Stream<N> {
+struct Stream<N> {
     latest: u64,
     is_open: bool,
     /// The connection that the sender believes it has.
@@ -47,44 +64,75 @@ enum Content<N> {
     Notice(Connection),
 }
 
-impl<H: Hooks> ProtocolRun<H> {
+impl<N: Default> Connections<N> {
     /// Connects the members that are up and can reach each other.
-    pub(super) fn connect(&mut self) {
-        let up = self.world.machines.iter().filter(|machine| machine.is_up());
+    pub fn connect<H: Hooks<Note = N>>(&mut self, world: &mut ClusterWorld<H>) {
+        let up = world.machines.iter().filter(|machine| machine.is_up());
         let up: Vec<NodeId> = up.map(|machine| machine.id).collect();
         for link @ (a, b) in up.iter().flat_map(|a| up.iter().map(|b| (*a, *b))) {
             if a == b
                 || self.stream(link).is_open
-                || self.world.net.is_cut(a, b)
-                || self.world.net.is_cut(b, a)
+                || world.net.is_cut(a, b)
+                || world.net.is_cut(b, a)
             {
                 continue;
             }
             let stream = self.stream(link);
             (stream.latest, stream.is_open) = (stream.latest + 1, true);
-            let latency_us = self.world.net.latency_us_max(link);
-            self.transmit(link, latency_us, Content::Notice(Connection::Opened));
+            let latency_us = world.net.latency_us_max(link);
+            self.transmit(world, link, latency_us, Content::Notice(Connection::Opened));
         }
-        self.world.queue_in(CONNECT_US, ProtocolEvent::Connect);
+        world.queue_in(CONNECT_US, ProtocolEvent::Connect);
+    }
+
+    /// Breaks the connection if the message is lost. One that is held back delays those after it.
+    pub fn fate<H: Hooks<Note = N>>(
+        &mut self,
+        world: &mut ClusterWorld<H>,
+        link: Link,
+        fate: Fate,
+        is_lost: bool,
+    ) -> Fate {
+        let mut plain = Fate::default();
+        if link.0 == link.1 {
+            plain.delay_us = Some(super::calls::WAKE_US);
+            return plain;
+        }
+        if !self.is_connected(link) {
+            plain.dropped = Some(DISCONNECTED);
+            return plain;
+        }
+        if is_lost || fate.dropped.is_some() {
+            self.disconnect(world, link);
+        }
+        Fate {
+            duplicate_us: None,
+            ..fate
+        }
     }
 
     /// Whether what the sender sends now goes into a connection that is open.
-    pub(super) fn is_connected(&mut self, link: Link) -> bool {
+    fn is_connected(&mut self, link: Link) -> bool {
         let stream = self.stream(link);
         stream.is_open && stream.used == Some(stream.latest)
     }
 
-    pub(super) fn use_connection(&mut self, link: Link, connection: u64) {
+    pub fn use_connection(&mut self, link: Link, connection: u64) {
         self.stream(link).used = Some(connection);
     }
 
-    pub(super) fn send_in_order(&mut self, delay_us: u64, mail: Mail<H::Note>) {
-        self.transmit((mail.from, mail.to), delay_us, Content::Mail(mail));
+    pub fn send_in_order<H: Hooks<Note = N>>(
+        &mut self,
+        world: &mut ClusterWorld<H>,
+        delay_us: u64,
+        mail: Mail<N>,
+    ) {
+        self.transmit(world, (mail.from, mail.to), delay_us, Content::Mail(mail));
     }
 
-    pub(super) fn disconnect(&mut self, (a, b): Link) {
+    pub fn disconnect<H: Hooks<Note = N>>(&mut self, world: &mut ClusterWorld<H>, (a, b): Link) {
         for link @ (from, to) in [(a, b), (b, a)] {
-            let seed = self.world.plan.seed;
+            let seed = world.plan.seed;
             let stream = self.stream(link);
             if !std::mem::take(&mut stream.is_open) {
                 continue;
@@ -95,51 +143,54 @@ impl<H: Hooks> ProtocolRun<H> {
             if draw(1).is_multiple_of(2) {
                 stream.cut_off = stream.latest;
             }
-            self.transmit(link, notice_us, Content::Notice(Connection::Broken));
+            self.transmit(world, link, notice_us, Content::Notice(Connection::Broken));
         }
     }
 
-    pub(super) fn receive(&mut self, link @ (from, to): Link) {
+    /// Takes what is due on this link.
+    pub fn receive<H: Hooks<Note = N>>(
+        &mut self,
+        world: &mut ClusterWorld<H>,
+        link @ (from, to): Link,
+    ) -> Arrival<N> {
         let stream = self.stream(link);
         let segment = stream.in_flight.pop_front().expect("one for each event");
         let connection = segment.connection;
         let is_cut_off = from != to && connection <= stream.cut_off;
-        let receiver = self.world.machine(to);
+        let receiver = world.machine(to);
         let is_gone = !receiver.is_up() || receiver.member.incarnation != segment.incarnation;
         match segment.content {
-            Content::Mail(mail) if is_gone || is_cut_off => self.drop_disconnected(&mail),
-            Content::Mail(mail) => {
-                if !self.deliver(mail) {
-                    self.stream(link).cut_off = connection;
-                    if self.stream(link).latest == connection {
-                        self.disconnect(link);
-                    }
-                }
-            }
-            Content::Notice(_) if is_gone => {}
-            Content::Notice(change) => {
-                let kind = match change {
-                    Connection::Opened => "(connected)",
-                    Connection::Broken => "(disconnected)",
-                };
-                let claim = Claim::Nothing;
-                self.record(Some(to), TraceEvent::Delivered { from, kind, claim });
-                let mut outcome = self.call(to, Command::Connection(from, change));
-                // Outputs of earlier calls may still wait for the disk, and must not get into it.
-                let uses = Output::Uses {
-                    to: from,
-                    connection,
-                };
-                outcome.outputs.insert(0, uses);
-                self.after_call(to, outcome, None);
-            }
+            Content::Mail(mail) if is_gone || is_cut_off => Arrival::LostMail(mail),
+            Content::Mail(mail) => Arrival::Mail { mail, connection },
+            Content::Notice(_) if is_gone => Arrival::Nothing,
+            Content::Notice(change) => Arrival::Notice { change, connection },
         }
     }
 
-    fn transmit(&mut self, link: Link, delay_us: u64, content: Content<H::Note>) {
+    /// A message of this connection was not delivered, so no later one may be.
+    pub fn cut_off<H: Hooks<Note = N>>(
+        &mut self,
+        world: &mut ClusterWorld<H>,
+        link: Link,
+        connection: u64,
+    ) {
+        let stream = self.stream(link);
+        stream.cut_off = connection;
+        if stream.latest == connection {
+            self.disconnect(world, link);
+        }
+    }
+
+    fn transmit<H: Hooks<Note = N>>(
+        &mut self,
+        world: &mut ClusterWorld<H>,
+        link: Link,
+        delay_us: u64,
+        content: Content<N>,
+    ) {
         let (due_us, incarnation) = (
-            self.world.now_us + delay_us,
-            self.world.machine(link.1).member.incarnation,
+            world.now_us + delay_us,
+            world.machine(link.1).member.incarnation,
         );
         let stream = self.stream(link);
         stream.in_flight.push_back(Segment {
@@ -149,18 +200,17 @@ impl<H: Hooks> ProtocolRun<H> {
         });
         let due_us = due_us.max(stream.last_arrival_us);
         stream.last_arrival_us = due_us;
-        self.world
-            .queue_in(due_us - self.world.now_us, ProtocolEvent::Receive(link));
+        world.queue_in(due_us - world.now_us, ProtocolEvent::Receive(link));
     }
 
     /// What is sent next need no longer wait for a message that was held.
-    pub(super) fn advance_last_arrival(&mut self, link: Link, sooner: impl Fn(u64) -> u64) {
+    pub fn advance_last_arrival(&mut self, link: Link, sooner: impl Fn(u64) -> u64) {
         if let Some(stream) = self.streams.get_mut(&link) {
             stream.last_arrival_us = sooner(stream.last_arrival_us);
         }
     }
 
-    fn stream(&mut self, link: Link) -> &mut Stream<H::Note> {
+    fn stream(&mut self, link: Link) -> &mut Stream<N> {
         self.streams.entry(link).or_default()
     }
 }

@@ -11,7 +11,6 @@ use std::collections::BTreeSet;
 
 use afterimage_host::NodeId;
 
-use super::clients::Client;
 use super::member_state::Machine;
 use super::own_rules::ask;
 use super::process::Command;
@@ -55,18 +54,9 @@ impl<H: Hooks> ProtocolRun<H> {
             world::restart_if_needed(self, id);
         }
         self.record(None, TraceEvent::Healed { core });
-        self.write_once_more();
+        self.clients.write_once_more(&mut self.world);
         self.world
             .queue_in(CHECK_EVERY_US, ProtocolEvent::CheckConverged);
-    }
-
-    /// One more client writes, to show that the cluster makes progress.
-    pub fn write_once_more(&mut self) {
-        let (id, is_reader) = (self.clients.len() as u64 + 1, false);
-        let mut client = Client::new(self.world.plan.seed, id, is_reader);
-        let (operation, padding) = (client.put(/* key */ 0), 0);
-        self.clients.push(client);
-        self.invoke(self.clients.len() - 1, operation, padding);
     }
 
     /// Ends the run if the cluster has converged or the time is over, and looks again later if not.
@@ -130,7 +120,7 @@ impl<H: Hooks> ProtocolRun<H> {
     fn converge_us(&self) -> u64 {
         let (net, disk) = (&self.world.plan.net, &self.world.plan.disk);
         let round_trip_us = 2 * net.latency_us_max * net.uneven.max(1) + disk.sync_us_max;
-        let surplus: u64 = self.clients.iter().map(|it| it.surplus_answers).sum();
+        let surplus = self.clients.surplus_answers();
         (self.world.plan.cluster.converge_ms * 1000)
             .saturating_add(surplus.saturating_mul(round_trip_us))
     }
@@ -224,8 +214,8 @@ impl<H: Hooks> ProtocolRun<H> {
                 .into());
         }
         // Every client must have its answer, including the last one.
-        if let Some(client) = self.clients.iter().find(|c| c.outstanding.is_some()) {
-            return Err(format!("c{}#{} has no answer", client.id, client.sequence).into());
+        if let Some((client, sequence)) = self.clients.unanswered() {
+            return Err(format!("c{client}#{sequence} has no answer").into());
         }
         members()
             .try_for_each(|member| self.world.recorder.checkers().has_answered(member.id))

@@ -139,7 +139,11 @@ impl<H: Hooks> ProtocolRun<H> {
         if let Some(overdue) = overdue.filter(|_| self.world.recorder.violation().is_none()) {
             let leader = self.leader().filter(|_| self.protocol.has_leader);
             for client in overdue.clients {
-                self.redirect(client, leader.unwrap_or(overdue.majority[0]));
+                self.clients.redirect(
+                    &mut self.world,
+                    client,
+                    leader.unwrap_or(overdue.majority[0]),
+                );
             }
         }
         self.world

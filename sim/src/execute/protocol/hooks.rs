@@ -8,6 +8,7 @@ use super::{CallResult, Machine, ProtocolRun, WAKE_US};
 use crate::disk::{Damage, OpRecord};
 use crate::execute::scope::DiskScope;
 use crate::execute::world::{Link, Members};
+use crate::model::Plan;
 use crate::model::member::erased::AnyMessage;
 use crate::model::member::{Claim, Error, Start};
 use crate::model::step_note::StepNote;
@@ -142,7 +143,7 @@ pub trait Hooks: Sized + 'static {
     }
 
     /// Whether the clients pad their values with zeros.
-    fn pads_with_zeros(run: &ProtocolRun<Self>) -> bool {
+    fn pads_with_zeros(plan: &Plan) -> bool {
         false
     }
 

@@ -2,7 +2,8 @@
 
 use afterimage_disk::__private::allocated_bytes;
 
-use super::{Hooks, ProtocolRun};
+use super::clients::Clients;
+use super::{ClusterWorld, Hooks};
 use crate::execute::watchdog;
 use crate::model::Action;
 use crate::model::report::Refusal;
@@ -20,55 +21,53 @@ pub(super) struct Length {
     events_in_stretch: u64,
 }
 
-impl<H: Hooks> ProtocolRun<H> {
+impl Length {
     /// Counts an event. Returns whether the run may go on.
     #[inline]
-    pub(super) fn count_event(&mut self) -> bool {
-        self.length.events_in_stretch += 1;
-        !self
-            .length
-            .events_in_stretch
-            .is_multiple_of(EVENTS_PER_REVIEW)
-            || self.review_length()
+    pub fn count_event<H: Hooks>(
+        &mut self,
+        world: &mut ClusterWorld<H>,
+        clients: &Clients,
+    ) -> bool {
+        self.events_in_stretch += 1;
+        !self.events_in_stretch.is_multiple_of(EVENTS_PER_REVIEW)
+            || self.review_length(world, clients)
     }
 
-    fn review_length(&mut self) -> bool {
-        let stretch = self.world.now_us / STRETCH_US;
-        if stretch != self.length.stretch {
-            self.length = Length {
+    fn review_length<H: Hooks>(&mut self, world: &mut ClusterWorld<H>, clients: &Clients) -> bool {
+        let stretch = world.now_us / STRETCH_US;
+        if stretch != self.stretch {
+            *self = Length {
                 stretch,
                 events_in_stretch: 0,
             };
-        } else if self.length.events_in_stretch > EVENTS_MAX {
-            self.world
+        } else if self.events_in_stretch > EVENTS_MAX {
+            world
                 .recorder
                 .fail(None, format!("no end after {EVENTS_MAX} events"));
             return false;
         }
-        watchdog::report_progress(self.world.now_us / PROGRESS_US);
-        self.world.recorder.trim_trace();
-        let operations = self.clients.iter().map(|client| client.sequence).sum();
-        let disk_bytes = self
-            .world
+        watchdog::report_progress(world.now_us / PROGRESS_US);
+        world.recorder.trim_trace();
+        let operations = clients.operations();
+        let disk_bytes = world
             .machines
             .iter()
             .map(|it| allocated_bytes(&it.disk))
             .sum();
-        let heals = self
-            .world
+        let heals = world
             .plan
             .steps
             .iter()
             .filter(|step| step.action == Action::Heal);
         let end_ms = heals
             .map(|step| step.at_ms)
-            .fold(self.world.plan.cluster.duration_ms, u64::min);
-        self.world.refusal = self
-            .world
+            .fold(world.plan.cluster.duration_ms, u64::min);
+        world.refusal = world
             .memory
-            .check(operations, disk_bytes, self.world.now_us, end_ms * 1000)
+            .check(operations, disk_bytes, world.now_us, end_ms * 1000)
             .err()
             .map(Refusal::TooLarge);
-        self.world.refusal.is_none()
+        world.refusal.is_none()
     }
 }

@@ -3,18 +3,20 @@
 
 use afterimage_host::NodeId;
 
+use super::connections::Arrival;
+use super::process::Command;
 use super::{Hooks, ProtocolEvent, ProtocolRun};
 use crate::check::available::Condition;
-use crate::execute::world::{self, Fate, Link, Members};
+use crate::execute::world::{self, Link, Members};
 use crate::model::member::erased::AnyMessage;
-use crate::model::member::{Claim, Input, Sent};
+use crate::model::member::{Claim, Connection, Input, Output, Sent};
 use crate::model::plan::timeout_us;
 use crate::model::run::Safeguard;
 use crate::model::trace::TraceEvent;
 use crate::model::walkthrough::events::About;
 
 /// Why a message is lost that has no connection, or whose connection broke.
-const DISCONNECTED: &str = "disconnected";
+pub(super) const DISCONNECTED: &str = "disconnected";
 
 /// A message on its way.
 #[derive(Debug)]
@@ -59,7 +61,9 @@ impl<H: Hooks> ProtocolRun<H> {
         let is_cut = self.world.net.is_cut(from, to);
         let is_lost = is_cut || self.world.net.loses(from, to, kind);
         if self.protocol.ordered {
-            fate = self.fate_in_connection((from, to), fate, is_lost);
+            fate = self
+                .connections
+                .fate(&mut self.world, (from, to), fate, is_lost);
         }
         if is_lost {
             let why = if is_cut { "partition" } else { "loss" };
@@ -102,34 +106,43 @@ impl<H: Hooks> ProtocolRun<H> {
                 note,
             };
             if self.protocol.ordered {
-                self.send_in_order(delay, mail);
+                self.connections.send_in_order(&mut self.world, delay, mail);
             } else {
                 self.world.queue_in(delay, ProtocolEvent::Deliver(mail));
             }
         }
     }
 
-    /// Breaks the connection if the message is lost. One that is held back delays those after it.
-    fn fate_in_connection(&mut self, link: Link, fate: Fate, is_lost: bool) -> Fate {
-        let mut plain = Fate::default();
-        if link.0 == link.1 {
-            plain.delay_us = Some(super::calls::WAKE_US);
-            return plain;
-        }
-        if !self.is_connected(link) {
-            plain.dropped = Some(DISCONNECTED);
-            return plain;
-        }
-        if is_lost || fate.dropped.is_some() {
-            self.disconnect(link);
-        }
-        Fate {
-            duplicate_us: None,
-            ..fate
+    /// Hands a member what is due on one of its connections.
+    pub(super) fn receive(&mut self, link @ (from, to): Link) {
+        match self.connections.receive(&mut self.world, link) {
+            Arrival::Nothing => {}
+            Arrival::LostMail(mail) => self.drop_disconnected(&mail),
+            Arrival::Mail { mail, connection } => {
+                if !self.deliver(mail) {
+                    self.connections.cut_off(&mut self.world, link, connection);
+                }
+            }
+            Arrival::Notice { change, connection } => {
+                let kind = match change {
+                    Connection::Opened => "(connected)",
+                    Connection::Broken => "(disconnected)",
+                };
+                let claim = Claim::Nothing;
+                self.record(Some(to), TraceEvent::Delivered { from, kind, claim });
+                let mut outcome = self.call(to, Command::Connection(from, change));
+                // Outputs of earlier calls may still wait for the disk, and must not get into it.
+                let uses = Output::Uses {
+                    to: from,
+                    connection,
+                };
+                outcome.outputs.insert(0, uses);
+                self.after_call(to, outcome, None);
+            }
         }
     }
 
-    pub(super) fn drop_disconnected(&mut self, mail: &Mail<H::Note>) {
+    fn drop_disconnected(&mut self, mail: &Mail<H::Note>) {
         world::record_drop(
             self,
             mail.number,

@@ -27,8 +27,8 @@ use std::mem;
 use afterimage_host::{Event, Membership, NodeId};
 
 use self::calls::ProcessEvent;
-use self::clients::{Client, ClientEvent};
-use self::connections::Streams;
+use self::clients::ClientEvent;
+use self::connections::Connections;
 use self::length::Length;
 use self::mail::Mail;
 use self::operator::PendingAsk;
@@ -47,13 +47,13 @@ use crate::model::trace::{Style, TraceEvent};
 use crate::model::{Action, Plan, RunReport};
 
 pub use self::calls::WAKE_US;
-pub use self::clients::LAST_WRITERS;
+pub use self::clients::{Clients, LAST_WRITERS};
 pub use self::hooks::Hooks;
 pub use self::member_state::{Machine, MemberState};
 pub use self::process::{CallResult, Process};
 pub use self::user::UserProtocol;
 
-const CLIENTS_START_US: u64 = 100_000;
+type ClusterWorld<H> = World<ProtocolRun<H>>;
 
 /// An event of the members or their clients in the world's queue.
 #[derive(Debug)]
@@ -67,7 +67,7 @@ pub enum ProtocolEvent<N> {
     /// For one [`MemberState::incarnation`] of this node. It is ignored if that process has ended.
     Process(NodeId, u64, ProcessEvent),
     Client {
-        /// The client's place in `ProtocolRun::clients`.
+        /// The client's place among the [`Clients`].
         index: usize,
         event: ClientEvent,
     },
@@ -102,8 +102,8 @@ pub struct ProtocolRun<H: Hooks> {
     invariant: Option<AnyInvariant>,
     pub hooks: H,
     pub world: World<Self>,
-    streams: Streams<H::Note>,
-    clients: Vec<Client>,
+    connections: Connections<H::Note>,
+    pub clients: Clients,
 
     /// Only in a search.
     states: Option<Box<Watch>>,
@@ -139,7 +139,7 @@ impl<H: Hooks> Members for ProtocolRun<H> {
 
     /// The ticks of such members are events of the queue.
     fn wake(&mut self) -> Woken {
-        if self.count_event() {
+        if self.length.count_event(&mut self.world, &self.clients) {
             Woken::Nobody
         } else {
             Woken::Never
@@ -157,7 +157,7 @@ impl<H: Hooks> Members for ProtocolRun<H> {
         match event {
             ProtocolEvent::Deliver(mail) => _ = self.deliver(mail),
             ProtocolEvent::Receive(link) => self.receive(link),
-            ProtocolEvent::Connect => self.connect(),
+            ProtocolEvent::Connect => self.connections.connect(&mut self.world),
             ProtocolEvent::PowerCut(node) => world::cut_power(self, node, None),
             ProtocolEvent::Process(node, incarnation, event) => {
                 let machine = self.world.machine(node);
@@ -187,7 +187,7 @@ impl<H: Hooks> Members for ProtocolRun<H> {
         member.settled |= how == Stop::PowerCut;
         if self.protocol.ordered {
             for peer in self.world.ids() {
-                self.disconnect((node, peer));
+                self.connections.disconnect(&mut self.world, (node, peer));
             }
         }
     }
@@ -200,7 +200,7 @@ impl<H: Hooks> Members for ProtocolRun<H> {
                 let is_up = |m: &Machine| m.id == *id && m.is_up();
                 self.is_in_core(*id) && self.world.machines.iter().any(is_up)
             };
-            let serving = self.clients.iter().filter_map(|client| client.leader);
+            let serving = self.clients.supposed_leaders();
             return serving.chain(self.world.ids()).find(can_serve);
         }
         let leaders = self.world.machines.iter().filter(|m| m.leads());
@@ -278,7 +278,7 @@ impl<H: Hooks> Members for ProtocolRun<H> {
             _ => due_us,
         });
         for link in &hold.links {
-            self.advance_last_arrival(*link, sooner);
+            self.connections.advance_last_arrival(*link, sooner);
         }
     }
 
@@ -310,17 +310,15 @@ impl<H: Hooks> ProtocolRun<H> {
         };
         let recorder = Recorder::new(options, Style::CLUSTER, checkers);
         let member_of = |id| MemberState::new(plan, id);
-        let writers = u64::from(plan.workload.clients);
+
         let mut run = ProtocolRun {
             protocol,
             invariant: factory.invariant(),
             factory,
             hooks,
             world: World::new(traits, recorder, plan, options, memory, member_of),
-            streams: Streams::new(),
-            clients: (1..=writers + u64::from(plan.workload.readers))
-                .map(|id| Client::new(plan.seed, id, id > writers))
-                .collect(),
+            connections: Connections::default(),
+            clients: Clients::new(plan, &protocol, H::pads_with_zeros(plan)),
 
             states: None,
 
@@ -342,13 +340,9 @@ impl<H: Hooks> ProtocolRun<H> {
         for node in self.initial_members().voters {
             self.world.boot_in(node, 0);
         }
-        for index in 0..self.clients.len() {
-            let event = ClientEvent::Invoke;
-            self.world
-                .queue_in(CLIENTS_START_US, ProtocolEvent::Client { index, event });
-        }
+        self.clients.start(&mut self.world);
         if self.protocol.ordered {
-            self.connect();
+            self.connections.connect(&mut self.world);
         }
         let heal_us = self.world.plan.cluster.duration_ms * 1000;
         self.world.queue.push(heal_us, SimEvent::Heal);

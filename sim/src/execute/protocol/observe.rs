@@ -1,39 +1,14 @@
-//! Shows the checkers and the search what no record has: each request and
-//! reply at a member, and the members' states.
+//! Shows a search the states of the members, which no record has.
 
-use afterimage_host::{NodeId, Reply, Request};
+use afterimage_host::NodeId;
 
 use super::process::Process;
 use super::{Hooks, ProtocolRun};
-use crate::check::Fact;
 use crate::execute::states::{Seen, Trigger};
-use crate::execute::world::Members;
 use crate::model::reached::Moment;
-use crate::model::trace::{Record, TraceEvent};
-use crate::model::walkthrough::events::About;
+use crate::model::trace::Record;
 
 impl<H: Hooks> ProtocolRun<H> {
-    pub(super) fn observe_request(&mut self, node: NodeId, request: &Request) {
-        self.world.recorder.fact(node, Fact::Request(request));
-        self.note_state(node, Trigger::Request(request.kind));
-    }
-
-    pub(super) fn observe_reply(&mut self, node: NodeId, id: (u64, u64), reply: &Reply) {
-        if self.world.recorder.fact(node, Fact::Replies(id, reply)) {
-            // The run ends here, and its explanation begins at a record.
-            let ((client, sequence), reply) = (id, reply.clone());
-            self.world.recorder.annotate(About::AnsweredBy(node));
-            self.record(
-                None,
-                TraceEvent::Reply {
-                    client,
-                    sequence,
-                    reply,
-                },
-            );
-        }
-    }
-
     pub(super) fn observe_state(&mut self, record: &Record) {
         if let (Some(node), Some(watch)) = (record.node, &mut self.states)
             && let Some(trigger) = watch.trigger(node, &record.event)
@@ -47,7 +22,7 @@ impl<H: Hooks> ProtocolRun<H> {
         self.note_state(node, Trigger::Branch(name));
     }
 
-    fn note_state(&mut self, node: NodeId, trigger: Trigger) {
+    pub(super) fn note_state(&mut self, node: NodeId, trigger: Trigger) {
         // No step can follow the end of the faults.
         let (Some(watch), None) = (&mut self.states, self.world.healed_us) else {
             return;

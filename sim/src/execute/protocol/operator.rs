@@ -14,8 +14,8 @@ use afterimage_host::{Membership, NodeId};
 use super::process::Command;
 use super::steps::TOO_FEW;
 use super::{Hooks, ProtocolEvent, ProtocolRun};
-use crate::check::DISK_LOST;
 use crate::check::available::Condition;
+use crate::check::{ClusterModel, DISK_LOST};
 use crate::execute::world::{self, Duty, Members, ProcessState};
 use crate::model::Action;
 use crate::model::member::Operate;
@@ -155,7 +155,7 @@ impl<H: Hooks> ProtocolRun<H> {
         let leader = leaders[(draw % leaders.len() as u64) as usize].id;
         let operate = match pending.ask {
             Ask::AddLearner => Operate::Change(Change::AddLearner(node)),
-            Ask::Promote if !self.may_promote(node) => {
+            Ask::Promote if !may_promote(self.world.recorder.model(), node, H::REPAIRS_ITSELF) => {
                 return if H::REPAIRS_ITSELF {
                     Attempt::Failed // Until it has repaired itself.
                 } else {
@@ -163,7 +163,7 @@ impl<H: Hooks> ProtocolRun<H> {
                 };
             }
             Ask::Promote => Operate::Change(Change::Promote(node)),
-            Ask::Remove if !self.may_remove(node) => {
+            Ask::Remove if !may_remove(self.world.recorder.model(), node) => {
                 let why = format!("{TOO_FEW} without n{node}");
                 return Attempt::Over(pending.given_up(Some(&why)));
             }
@@ -185,7 +185,7 @@ impl<H: Hooks> ProtocolRun<H> {
             // These refusals mean that the change has already been made.
             (Some(Err(Refused::IsMember(_))), Ask::AddLearner) => already_done(leader),
             (Some(Err(Refused::NotLearner(_))), Ask::Promote)
-                if self.has_as_voter(leader, node) =>
+                if has_as_voter(self.world.recorder.model(), leader, node) =>
             {
                 already_done(leader)
             }
@@ -200,11 +200,6 @@ impl<H: Hooks> ProtocolRun<H> {
             // Without an answer, the call failed, or the protocol has no such request.
             (Some(Err(_)) | None, _) => Attempt::Failed,
         }
-    }
-
-    fn has_as_voter(&self, leader: NodeId, node: NodeId) -> bool {
-        let own = self.world.recorder.model().node(leader).membership.as_ref();
-        own.is_some_and(|(_, membership)| membership.voters.contains(&node))
     }
 
     /// The leader says that the node is removed. The node is stopped for good only when no other
@@ -235,7 +230,7 @@ impl<H: Hooks> ProtocolRun<H> {
         if self.world.machine(node).duty != Duty::Active {
             return Skipped(format!("n{node} does not run"));
         }
-        if !self.may_lose(node) {
+        if !self.world.recorder.model().has_healthy_quorum(Some(node)) {
             return Skipped(format!("{TOO_FEW} without n{node}"));
         }
         world::end_process(self, node, TraceEvent::Killed);
@@ -243,33 +238,30 @@ impl<H: Hooks> ProtocolRun<H> {
         self.record(Some(node), TraceEvent::Fault { kind: DISK_LOST });
         Done(format!("n{node}: its disk is gone"))
     }
+}
 
-    /// A damaged learner gets a vote only if it can repair itself, and the others are still a majority.
-    fn may_promote(&self, node: NodeId) -> bool {
-        let model = self.world.recorder.model();
-        let has_majority = |(_, members): &(_, Membership)| {
-            let others = || members.voters.iter().filter(|id| **id != node);
-            others().filter(|id| model.is_healthy(**id)).count() * 2 > others().count() + 1
-        };
-        model.is_healthy(node)
-            || (H::REPAIRS_ITSELF && model.members.as_ref().is_some_and(has_majority))
-    }
+fn has_as_voter(model: &ClusterModel, leader: NodeId, node: NodeId) -> bool {
+    let own = model.node(leader).membership.as_ref();
+    own.is_some_and(|(_, membership)| membership.voters.contains(&node))
+}
 
-    /// Whether a majority of the voters has healthy disks, both with and without this node.
-    fn may_remove(&self, node: NodeId) -> bool {
-        let model = self.world.recorder.model();
-        let Some((_, membership)) = &model.members else {
-            return false;
-        };
-        let remaining = || membership.voters.iter().filter(|id| **id != node);
-        let healthy = remaining().filter(|id| model.is_healthy(**id));
-        model.has_healthy_quorum(None) && healthy.count() * 2 > remaining().count()
-    }
+/// A damaged learner gets a vote only if it can repair itself, and the others are still a majority.
+fn may_promote(model: &ClusterModel, node: NodeId, repairs_itself: bool) -> bool {
+    let has_majority = |(_, members): &(_, Membership)| {
+        let others = || members.voters.iter().filter(|id| **id != node);
+        others().filter(|id| model.is_healthy(**id)).count() * 2 > others().count() + 1
+    };
+    model.is_healthy(node) || (repairs_itself && model.members.as_ref().is_some_and(has_majority))
+}
 
-    /// Whether the cluster can go on if this node never comes back.
-    pub(super) fn may_lose(&self, node: NodeId) -> bool {
-        self.world.recorder.model().has_healthy_quorum(Some(node))
-    }
+/// Whether a majority of the voters has healthy disks, both with and without this node.
+fn may_remove(model: &ClusterModel, node: NodeId) -> bool {
+    let Some((_, membership)) = &model.members else {
+        return false;
+    };
+    let remaining = || membership.voters.iter().filter(|id| **id != node);
+    let healthy = remaining().filter(|id| model.is_healthy(**id));
+    model.has_healthy_quorum(None) && healthy.count() * 2 > remaining().count()
 }
 
 fn already_done(leader: NodeId) -> Attempt {

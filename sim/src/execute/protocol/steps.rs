@@ -1,11 +1,11 @@
 //! Carries out the steps of a plan that need to know the members' files, phases or clients.
 
-use afterimage_host::{Event, NodeId};
+use afterimage_host::NodeId;
 
 use super::{Hooks, ProtocolRun};
 use crate::disk::Damage;
-use crate::execute::world::{Filter, Members};
-use crate::model::plan::{CountFrom, Handling, Heal, MessageKind};
+use crate::execute::world::Members;
+use crate::model::plan::Heal;
 use crate::model::step_note::StepNote::{self, Done, Skipped};
 use crate::model::trace::TraceEvent;
 use crate::model::{Action, Target};
@@ -46,8 +46,11 @@ impl<H: Hooks> ProtocolRun<H> {
             self.world.plan.cluster.heal != Heal::Nobody && !H::may_lose_quorum(self);
         let members_change = self.world.plan.cluster.spares > 0;
         let is_healthy = self.world.recorder.model().is_healthy(node);
-        (must_converge && members_change && is_healthy && !self.may_lose(node))
-            .then(|| Skipped(format!("{TOO_FEW} without n{node}")))
+        (must_converge
+            && members_change
+            && is_healthy
+            && !self.world.recorder.model().has_healthy_quorum(Some(node)))
+        .then(|| Skipped(format!("{TOO_FEW} without n{node}")))
     }
 
     fn damage(&mut self, step_index: usize, node: NodeId, damage: &Damage) -> StepNote {
@@ -64,47 +67,5 @@ impl<H: Hooks> ProtocolRun<H> {
         let target = Target::Node(node);
         self.world.plan.steps[step_index].action = Action::Damage { target, damage };
         note
-    }
-
-    /// A power cut that waits for a phase is armed when the phase begins, and disarmed if the phase
-    /// ends before the cut. It stays in `waiting_crash`, so the next such phase arms it again.
-    pub(super) fn watch_phase(&mut self, node: NodeId, event: &Event) {
-        match event {
-            Event::Begin(phase) => self.arm_waiting_crash(node, CountFrom::Phase(*phase)),
-            Event::End(phase) => {
-                let machine = self.world.machine(node);
-                if let Some((step_index, CountFrom::Phase(awaited))) = machine.waiting_crash
-                    && awaited == *phase
-                    && machine.armed_crash == Some(step_index)
-                    && !machine.disk.crash_fired()
-                {
-                    machine.disk.disarm_crash();
-                    machine.armed_crash = None;
-                }
-            }
-            _ => {}
-        }
-    }
-
-    /// Arms the power cut that waits for this moment.
-    pub(super) fn arm_waiting_crash(&mut self, node: NodeId, moment: CountFrom) {
-        let machine = self.world.machine(node);
-        if let Some((step_index, awaited)) = machine.waiting_crash
-            && awaited == moment
-            && machine.armed_crash.is_none()
-        {
-            self.world.arm_crash(node, step_index);
-        }
-    }
-
-    /// For how long a step holds a copy of each kind of message on a link to this member.
-    pub(super) fn copies_held_for(&self, to: NodeId) -> Option<u64> {
-        let copies_all = MessageKind::ANY.handled(Handling::HoldCopies);
-        let holds = self.world.net.holds().map(|(_, hold)| hold);
-        let reaches = |hold: &Filter| hold.links.iter().any(|link| link.1 == to);
-        let holds = holds.filter(|hold| hold.kind == copies_all && reaches(hold));
-        holds
-            .map(|it| it.until_us.saturating_sub(self.world.now_us))
-            .max()
     }
 }

@@ -5,7 +5,7 @@ use afterimage_host::NodeId;
 
 use super::net::{Fate, Filter, Link};
 use super::{Members, World};
-use crate::model::plan::{Handling, NET_HOLD};
+use crate::model::plan::{Handling, MessageKind, NET_HOLD};
 
 /// A step that follows `await .. until=sends:..` is to catch that message too. A connection's
 /// are left alone: its events do not say which message they bring.
@@ -86,5 +86,16 @@ impl<M: Members> World<M> {
     fn count_held(&mut self, step_id: u32) {
         self.recorder.fault(NET_HOLD);
         self.recorder.credit_step(step_id);
+    }
+
+    /// For how long a step holds a copy of each kind of message on a link to this member.
+    pub(crate) fn copies_held_for(&self, to: NodeId) -> Option<u64> {
+        let copies_all = MessageKind::ANY.handled(Handling::HoldCopies);
+        let holds = self.net.holds().map(|(_, hold)| hold);
+        let reaches = |hold: &Filter| hold.links.iter().any(|link| link.1 == to);
+        let holds = holds.filter(|hold| hold.kind == copies_all && reaches(hold));
+        holds
+            .map(|it| it.until_us.saturating_sub(self.now_us))
+            .max()
     }
 }

@@ -212,7 +212,13 @@ impl<M: Members> World<M> {
         }
     }
 
-    /// Only [`Members::record`] calls this, so that the members see each record.
+    /// For an event at no member, such as that of a client. [`Members::record`] does not see it.
+    #[inline(always)]
+    pub(crate) fn record_without_node(&mut self, event: TraceEvent) {
+        self.add_record(&self.record_of(None, event));
+    }
+
+    /// The record of a member must come through [`Members::record`].
     #[inline]
     pub(crate) fn add_record(&mut self, record: &Record) {
         let naming = self.traits.naming;

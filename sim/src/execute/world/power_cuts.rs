@@ -5,7 +5,7 @@
 //! The members' implementation sees that the cut has fired, and calls `cut_power`.
 
 use afterimage_disk::__private::power_cut_with_rows;
-use afterimage_host::NodeId;
+use afterimage_host::{Event, NodeId};
 
 use super::{Members, Stop, World};
 use crate::disk::{CrashTrigger, Fates, Keep};
@@ -123,5 +123,36 @@ impl<M: Members> World<M> {
         let machine = self.machine(node);
         machine.armed_crash = Some(step_index);
         machine.disk.arm_crash(trigger);
+    }
+
+    /// A power cut that waits for a phase is armed when the phase begins, and disarmed if the phase
+    /// ends before the cut. It stays in `waiting_crash`, so the next such phase arms it again.
+    pub(crate) fn watch_phase(&mut self, node: NodeId, event: &Event) {
+        match event {
+            Event::Begin(phase) => self.arm_waiting_crash(node, CountFrom::Phase(*phase)),
+            Event::End(phase) => {
+                let machine = self.machine(node);
+                if let Some((step_index, CountFrom::Phase(awaited))) = machine.waiting_crash
+                    && awaited == *phase
+                    && machine.armed_crash == Some(step_index)
+                    && !machine.disk.crash_fired()
+                {
+                    machine.disk.disarm_crash();
+                    machine.armed_crash = None;
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Arms the power cut that waits for this moment.
+    pub(crate) fn arm_waiting_crash(&mut self, node: NodeId, moment: CountFrom) {
+        let machine = self.machine(node);
+        if let Some((step_index, awaited)) = machine.waiting_crash
+            && awaited == moment
+            && machine.armed_crash.is_none()
+        {
+            self.arm_crash(node, step_index);
+        }
     }
 }
