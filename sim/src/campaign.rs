@@ -139,8 +139,20 @@ impl Campaign {
     }
 
     /// The kinds of faults from which each seed draws its own, in place of [`Fault::DEFAULT`].
+    ///
+    /// # Panics
+    ///
+    /// If one of them is only for real programs.
+    #[track_caller]
     pub fn faults(mut self, faults: impl IntoIterator<Item = Fault>) -> Self {
         self.faults = faults.into_iter().collect();
+        if let Some(fault) = self
+            .faults
+            .iter()
+            .find(|fault| !Fault::DEFAULT.contains(fault))
+        {
+            panic!("`Fault::{fault:?}` is only for real programs");
+        }
         self
     }
 
@@ -559,6 +571,12 @@ mod tests {
                 "{name}"
             );
         }
+    }
+
+    #[test]
+    #[should_panic(expected = "`Fault::Wipe` is only for real programs")]
+    fn a_fault_that_no_plan_would_have_is_refused() {
+        Campaign::new().faults([Fault::Kill, Fault::Wipe]);
     }
 
     #[test]

@@ -291,10 +291,9 @@ impl Vocabulary {
 
 /// The strikes that any protocol can get, of the chosen kinds.
 pub fn common_strikes(cluster: &Cluster, chosen: &[Fault]) -> Vec<DenseStrike> {
-    let has_links = cluster.nodes + cluster.spares > 1;
-    let fits = |fault: &Fault| has_links || !matches!(fault, Fault::Partition | Fault::Messages);
+    let machines = cluster.nodes + cluster.spares;
     let all = strikes::OF_ANY_PROTOCOL.iter();
-    all.filter(|(fault, _)| chosen.contains(fault) && fits(fault))
+    all.filter(|(fault, _)| chosen.contains(fault) && fault.fits(machines))
         .map(|(_, strike)| *strike)
         .collect()
 }

@@ -15,7 +15,6 @@ pub mod dense;
 mod dense_protocol;
 pub mod dense_striker;
 mod disks;
-pub(crate) mod fault_class;
 pub mod faults;
 pub mod generator;
 pub mod kind;
@@ -29,11 +28,22 @@ pub mod settings;
 pub mod strikes;
 
 pub use self::dense::{Dialect, Vocabulary};
-pub use self::fault_class::FaultClass;
+pub use crate::model::plan::Fault;
+#[doc(hidden)]
+pub use crate::model::plan::Fault as FaultClass;
+
+// `afterimage-cluster` uses these spellings.
+#[doc(hidden)]
+#[allow(non_upper_case_globals)]
+impl Fault {
+    pub const Delay: Fault = Fault::Messages;
+    pub const Clock: Fault = Fault::ClockJump;
+}
+
 use self::generator::Focus;
 use self::kind::Kind;
 pub(crate) use self::protocol::add_lasting_faults;
-pub use self::protocol::{Fault, generate_with};
+pub use self::protocol::generate_with;
 use self::settings::{draw_cluster, draw_disk, draw_net, draw_workload, with_store_options};
 use crate::model::Plan;
 use crate::model::plan::Heal;

@@ -4,6 +4,7 @@ use super::bursts::protocol as bursts;
 use super::generator::{FaultGenerator, Focus};
 use super::kind::{self, Kind};
 use super::{draw_plan, faults, ratio, rivals};
+use crate::model::plan::Fault;
 use crate::model::plan::words::HOUR_MS;
 use crate::model::{Action, Plan, Step};
 use crate::rng::{Ratio, SimRng};
@@ -17,44 +18,7 @@ const LASTING_DRAWS_MAX: usize = 100;
 /// By this time after the usual faults, the last of them has ended and the lasting ones have begun.
 const SETTLE_MS: u64 = 6000;
 
-/// A kind of fault that a [`Campaign`](crate::Campaign) can inject.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
-pub enum Fault {
-    /// A process is killed. Its unsynced writes stay in the page cache.
-    Kill,
-    /// The network is partitioned, in both directions or in one.
-    Partition,
-    /// The power fails, often within a file operation. Unsynced writes may be lost or torn.
-    PowerCut,
-    /// Messages between members are lost, duplicated and reordered.
-    Messages,
-    /// Syncs and other file operations fail, and reads and writes are short.
-    IoError,
-    /// A disk is full for a while.
-    FullDisk,
-    /// A disk is slow for a while, and single operations stall.
-    SlowDisk,
-    /// A machine stands still for up to four seconds, while the clocks go on.
-    Pause,
-    /// A wall clock jumps forward or back.
-    ClockJump,
-}
-
 impl Fault {
-    /// All kinds. A protocol with leases breaks only under `Pause` or `ClockJump`.
-    pub const DEFAULT: &[Fault] = &[
-        Fault::Kill,
-        Fault::Partition,
-        Fault::PowerCut,
-        Fault::Messages,
-        Fault::IoError,
-        Fault::FullDisk,
-        Fault::SlowDisk,
-        Fault::Pause,
-        Fault::ClockJump,
-    ];
-
     /// `None` for damage to durable data, because not every protocol has checksums.
     pub fn of(action: &Action) -> Option<Fault> {
         Some(match action {
@@ -78,7 +42,7 @@ impl Fault {
             Fault::Kill => Kind::Kill,
             Fault::Partition => Kind::Partition,
             Fault::PowerCut => Kind::PowerLoss,
-            Fault::Messages => return None,
+            Fault::Messages | Fault::Reset | Fault::Wipe | Fault::BitFlip => return None,
             Fault::IoError => Kind::FailedSync,
             Fault::FullDisk => Kind::Full,
             Fault::SlowDisk => Kind::Slow,
@@ -168,18 +132,17 @@ fn draw_series(plan: &mut Plan, chosen: &[Fault]) {
     plan.steps = draw(&kinds, ratio(1, 1));
 
     // A vacuous seed tests nothing. So a seed without a fault that is sure to have an effect
-    // gets many of the kind that is the most likely to, which is the first in `Fault`.
+    // gets many of the kind that is the most likely to, which is the first in `Fault::DEFAULT`.
     let is_sure = |step: &Step| match step.action {
         Action::Kill { .. } => true,
         Action::Crash { nth, during, .. } => nth == 0 && during.is_none(),
         _ => false,
     };
-    let needs_two = [Fault::Partition, Fault::Messages];
-    let fitting = chosen
+    let mut fitting = Fault::DEFAULT
         .iter()
-        .filter(|f| members > 1 || !needs_two.contains(f));
+        .filter(|fault| chosen.contains(fault) && fault.fits(members));
     if !plan.steps.iter().any(is_sure)
-        && let Some(likeliest) = fitting.min()
+        && let Some(likeliest) = fitting.next()
     {
         match likeliest.series() {
             Some(kind) => {

@@ -4,7 +4,7 @@
 use afterimage_host::NodeId;
 
 use crate::disk::{CrashPoint, Keep, Pattern};
-use crate::generate::fault_class::FaultClass;
+use crate::generate::Fault;
 use crate::model::plan::{CountFrom, MessageKind, Milestone};
 use crate::model::{Action, Side, Step, Target};
 use crate::rng::SimRng;
@@ -19,7 +19,7 @@ pub const JUMP_MS_MAX: u64 = 262_144;
 pub struct Script {
     pub nodes: u32,
     /// What the next episodes may do.
-    pub classes: Vec<FaultClass>,
+    pub classes: Vec<Fault>,
     /// After so many steps that may restart a node, no more of them are drawn.
     pub restart_limit: Option<u32>,
     pub rng: SimRng,
@@ -73,7 +73,7 @@ pub fn apart(side: Side, for_ms: u64) -> Action {
 }
 
 impl Script {
-    pub fn new(nodes: u32, classes: Vec<FaultClass>, seed: u64) -> Self {
+    pub fn new(nodes: u32, classes: Vec<Fault>, seed: u64) -> Self {
         Script {
             nodes,
             classes,
@@ -87,7 +87,7 @@ impl Script {
         }
     }
 
-    pub fn may(&self, class: FaultClass) -> bool {
+    pub fn may(&self, class: Fault) -> bool {
         self.classes.contains(&class)
             && class.fits(self.nodes)
             && !(class.may_restart() && self.has_enough_restarts())

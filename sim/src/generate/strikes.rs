@@ -7,7 +7,6 @@ use afterimage_host::{NodeId, Phase};
 
 use super::aims::{ANY_OP, FAILURES, OPENING, SYNCS, WORK};
 use super::dense_striker::DenseStriker;
-use super::fault_class::FaultClass;
 use super::script::Script;
 use super::{Fault, ratio};
 use crate::disk::{CrashPoint, FaultKind};
@@ -70,84 +69,84 @@ pub const OF_THE_ENGINE: [DenseStrike; 4] = [transfer, crash_in_a_phase, hit_all
 pub const CHANGE: DenseStrike = change;
 pub const DAMAGE: DenseStrike = |it, target| _ = it.generator.harm(it.at_ms, target);
 
-pub(super) const OF_A_BURST: [(FaultClass, BurstStrike); 24] = [
-    (FaultClass::Kill, kill),
-    (FaultClass::Kill, kill),
-    (FaultClass::Kill, kill_at_file_operation),
-    (FaultClass::PowerCut, cut_power),
-    (FaultClass::PowerCut, cut_power),
-    (FaultClass::PowerCut, cut_all_power_unevenly),
-    (FaultClass::PowerCut, cut_all_power_unevenly),
-    (FaultClass::PowerCut, cut_at_file_operation),
-    (FaultClass::PowerCut, cut_in_recovery),
-    (FaultClass::Partition, isolate),
-    (FaultClass::Partition, isolate),
-    (FaultClass::Partition, isolate),
-    (FaultClass::Partition, isolate),
-    (FaultClass::Partition, lose),
-    (FaultClass::Delay, hold),
-    (FaultClass::Delay, hold),
-    (FaultClass::Reset, reset),
-    (FaultClass::Pause, pause),
-    (FaultClass::Clock, jump),
-    (FaultClass::SlowDisk, slow),
-    (FaultClass::SlowDisk, hang_disk),
-    (FaultClass::IoError, fail_next_operation),
-    (FaultClass::IoError, fail_next_operation),
-    (FaultClass::FullDisk, fill),
+pub(super) const OF_A_BURST: [(Fault, BurstStrike); 24] = [
+    (Fault::Kill, kill),
+    (Fault::Kill, kill),
+    (Fault::Kill, kill_at_file_operation),
+    (Fault::PowerCut, cut_power),
+    (Fault::PowerCut, cut_power),
+    (Fault::PowerCut, cut_all_power_unevenly),
+    (Fault::PowerCut, cut_all_power_unevenly),
+    (Fault::PowerCut, cut_at_file_operation),
+    (Fault::PowerCut, cut_in_recovery),
+    (Fault::Partition, isolate),
+    (Fault::Partition, isolate),
+    (Fault::Partition, isolate),
+    (Fault::Partition, isolate),
+    (Fault::Partition, lose),
+    (Fault::Messages, hold),
+    (Fault::Messages, hold),
+    (Fault::Reset, reset),
+    (Fault::Pause, pause),
+    (Fault::ClockJump, jump),
+    (Fault::SlowDisk, slow),
+    (Fault::SlowDisk, hang_disk),
+    (Fault::IoError, fail_next_operation),
+    (Fault::IoError, fail_next_operation),
+    (Fault::FullDisk, fill),
 ];
-pub(super) const IN_AN_ELECTION: [(FaultClass, BurstStrike); 7] = [
-    (FaultClass::SlowDisk, hang_disk),
-    (FaultClass::Kill, kill),
-    (FaultClass::PowerCut, cut_power),
-    (FaultClass::PowerCut, cut_power),
-    (FaultClass::Partition, isolate),
-    (FaultClass::Delay, hold),
-    (FaultClass::Pause, pause),
+pub(super) const IN_AN_ELECTION: [(Fault, BurstStrike); 7] = [
+    (Fault::SlowDisk, hang_disk),
+    (Fault::Kill, kill),
+    (Fault::PowerCut, cut_power),
+    (Fault::PowerCut, cut_power),
+    (Fault::Partition, isolate),
+    (Fault::Messages, hold),
+    (Fault::Pause, pause),
 ];
-pub(super) const AT_ONCE: [(FaultClass, BurstStrike); 3] = [
-    (FaultClass::Kill, kill),
-    (FaultClass::PowerCut, cut_power),
-    (FaultClass::PowerCut, cut_power),
+pub(super) const AT_ONCE: [(Fault, BurstStrike); 3] = [
+    (Fault::Kill, kill),
+    (Fault::PowerCut, cut_power),
+    (Fault::PowerCut, cut_power),
 ];
 /// For a node that was just cut off, and may still hold a lease or a request.
-pub(super) const WHILE_APART: [(FaultClass, BurstStrike); 5] = [
-    (FaultClass::Clock, jump),
-    (FaultClass::Clock, jump),
-    (FaultClass::Reset, reset),
-    (FaultClass::Pause, pause),
-    (FaultClass::Kill, kill),
+pub(super) const WHILE_APART: [(Fault, BurstStrike); 5] = [
+    (Fault::ClockJump, jump),
+    (Fault::ClockJump, jump),
+    (Fault::Reset, reset),
+    (Fault::Pause, pause),
+    (Fault::Kill, kill),
 ];
-pub(super) const AT_A_FILE_OPERATION: [(FaultClass, BurstStrike); 11] = [
-    (FaultClass::SlowDisk, slow),
-    (FaultClass::SlowDisk, slow),
-    (FaultClass::Kill, kill_at_file_operation),
-    (FaultClass::Kill, kill_at_file_operation),
-    (FaultClass::PowerCut, cut_at_file_operation),
-    (FaultClass::PowerCut, cut_at_file_operation),
-    (FaultClass::PowerCut, cut_in_recovery),
-    (FaultClass::IoError, fail_next_operation),
-    (FaultClass::IoError, fail_next_operation),
-    (FaultClass::IoError, fail_next_operation),
-    (FaultClass::FullDisk, fill),
+pub(super) const AT_A_FILE_OPERATION: [(Fault, BurstStrike); 11] = [
+    (Fault::SlowDisk, slow),
+    (Fault::SlowDisk, slow),
+    (Fault::Kill, kill_at_file_operation),
+    (Fault::Kill, kill_at_file_operation),
+    (Fault::PowerCut, cut_at_file_operation),
+    (Fault::PowerCut, cut_at_file_operation),
+    (Fault::PowerCut, cut_in_recovery),
+    (Fault::IoError, fail_next_operation),
+    (Fault::IoError, fail_next_operation),
+    (Fault::IoError, fail_next_operation),
+    (Fault::FullDisk, fill),
 ];
 /// For the node's next write or sync, which is most likely that of its log.
-pub(super) const IN_A_WRITE: [(FaultClass, BurstStrike); 9] = [
-    (FaultClass::Kill, kill_in_sync),
-    (FaultClass::PowerCut, cut_in_sync),
-    (FaultClass::Kill, kill_before_sync),
-    (FaultClass::Kill, kill_before_sync),
-    (FaultClass::IoError, fail_next_sync),
-    (FaultClass::IoError, fail_next_sync),
-    (FaultClass::IoError, fail_next_operation),
-    (FaultClass::FullDisk, fill),
-    (FaultClass::PowerCut, cut_in_sync),
+pub(super) const IN_A_WRITE: [(Fault, BurstStrike); 9] = [
+    (Fault::Kill, kill_in_sync),
+    (Fault::PowerCut, cut_in_sync),
+    (Fault::Kill, kill_before_sync),
+    (Fault::Kill, kill_before_sync),
+    (Fault::IoError, fail_next_sync),
+    (Fault::IoError, fail_next_sync),
+    (Fault::IoError, fail_next_operation),
+    (Fault::FullDisk, fill),
+    (Fault::PowerCut, cut_in_sync),
 ];
 /// For the change from the node's own state to one that it has received.
-pub(super) const IN_AN_INSTALL: [(FaultClass, BurstStrike); 3] = [
-    (FaultClass::Kill, kill_after_rename),
-    (FaultClass::Kill, kill_after_rename),
-    (FaultClass::PowerCut, cut_after_rename),
+pub(super) const IN_AN_INSTALL: [(Fault, BurstStrike); 3] = [
+    (Fault::Kill, kill_after_rename),
+    (Fault::Kill, kill_after_rename),
+    (Fault::PowerCut, cut_after_rename),
 ];
 
 pub fn kill(it: &mut impl Striker, target: Target) {
@@ -341,7 +340,7 @@ fn kill_before_sync(it: &mut Script, target: Target) {
 
 /// While a sync hangs, the writes of all clients gather in the page cache.
 fn kill_in_sync(it: &mut Script, target: Target) {
-    if it.may(FaultClass::SlowDisk) {
+    if it.may(Fault::SlowDisk) {
         let for_ms = it.spread(100, 400);
         it.hang(target, for_ms);
         it.at_ms += for_ms - 1;
@@ -389,7 +388,7 @@ fn cut_at_file_operation(it: &mut Script, target: Target) {
 fn cut_in_recovery(it: &mut Script, target: Target) {
     let (nth_max, point) = (it.spread(2, 32), *it.rng.pick(&CrashPoint::ALL));
     it.arm_cut(target, "*", nth_max, point, Some(CountFrom::Recovery));
-    if it.may(FaultClass::Kill) && it.one_in(2) {
+    if it.may(Fault::Kill) && it.one_in(2) {
         kill(it, target);
     } else {
         cut_power(it, target);

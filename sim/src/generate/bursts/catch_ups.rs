@@ -1,7 +1,7 @@
 //! Draws a burst in which a node falls far behind, and meets faults while it catches up. A transfer of the
 //! state takes only milliseconds, so other faults seldom hit one.
 
-use crate::generate::fault_class::FaultClass;
+use crate::generate::Fault;
 use crate::generate::script::{OUTAGE_MS_MAX, Script, apart, sends};
 use crate::generate::strikes::{AT_A_FILE_OPERATION, AT_ONCE, BurstStrike, IN_AN_INSTALL, isolate};
 use crate::model::plan::{Handling, MessageKind, Milestone};
@@ -22,7 +22,7 @@ impl Script {
             self.draw_strikes(&AT_A_FILE_OPERATION)
         };
         // A hung disk leaves the node in the middle of its own work.
-        let is_hung = self.may(FaultClass::SlowDisk) && self.one_in(4);
+        let is_hung = self.may(Fault::SlowDisk) && self.one_in(4);
         if is_hung {
             self.hang(node, OUTAGE_MS_MAX);
         } else {
@@ -35,7 +35,7 @@ impl Script {
             self.break_connections(&at_once, node);
         }
         match self.rng.below(4) {
-            0 if self.may(FaultClass::Delay) => self.answer_late(node, side),
+            0 if self.may(Fault::Messages) => self.answer_late(node, side),
             1 => {
                 let nth = self.spread(2, 16);
                 self.wait_for_node(node, sends("data"), nth, PATIENCE_MS);
@@ -53,10 +53,10 @@ impl Script {
     }
 
     /// Otherwise the node would get all that it has missed from the buffers of its connections.
-    fn break_connections(&mut self, at_once: &[(FaultClass, BurstStrike)], target: Target) {
+    fn break_connections(&mut self, at_once: &[(Fault, BurstStrike)], target: Target) {
         if !at_once.is_empty() {
             self.strike(at_once, target);
-        } else if self.may(FaultClass::Reset) {
+        } else if self.may(Fault::Reset) {
             self.push(Action::Reset { target });
         }
     }

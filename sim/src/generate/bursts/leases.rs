@@ -1,6 +1,6 @@
 //! Draws a burst in which a leader is replaced while it has a reason to think that it still leads.
 
-use crate::generate::fault_class::FaultClass;
+use crate::generate::Fault;
 use crate::generate::script::{JUMP_MS_MAX, OUTAGE_MS_MAX, Script, apart, sends};
 use crate::model::plan::{Handling, MessageKind, Milestone};
 use crate::model::{Action, Side, Target};
@@ -15,11 +15,11 @@ impl Script {
         let (target, side) = (Target::Any, Side::AnyAnd(Vec::new()));
         // The request that has caused that packet must not be the one that hangs.
         self.at_ms += ROUND_TRIP_MS;
-        let (may_pause, may_jump) = (self.may(FaultClass::Pause), self.may(FaultClass::Clock));
+        let (may_pause, may_jump) = (self.may(Fault::Pause), self.may(Fault::ClockJump));
         let mut for_ms = self.spread(2000, OUTAGE_MS_MAX / 2);
         if may_pause && (!may_jump || self.one_in(2)) {
             // It wakes up to old answers, and to no word of its successor.
-            if self.may(FaultClass::Delay) {
+            if self.may(Fault::Messages) {
                 let (from, held_ms) = (
                     Side::Nodes(self.some_nodes(u32::MAX)),
                     self.spread(100, 400),

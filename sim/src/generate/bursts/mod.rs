@@ -9,7 +9,7 @@ mod striker;
 #[cfg(test)]
 mod tests;
 
-use crate::generate::fault_class::FaultClass;
+use crate::generate::Fault;
 use crate::generate::script::{OUTAGE_MS_MAX, Script, apart, sends};
 use crate::generate::strikes::{
     AT_ONCE, BurstStrike, IN_A_WRITE, IN_AN_ELECTION, OF_A_BURST, cut_all_power_unevenly, isolate,
@@ -26,12 +26,12 @@ const AFTERMATH_MS: u64 = 100;
 type Shape = fn(&mut Script);
 
 /// For a cluster that can be split: how often each is drawn, and the further fault that it needs.
-const SHAPES: [(usize, Option<FaultClass>, Shape); 9] = [
+const SHAPES: [(usize, Option<Fault>, Shape); 9] = [
     (8, None, |it| it.turn_on_pivot()),
     (3, None, |it| it.interrupt_catch_up()),
     (3, None, |it| it.strain_bare_majority()),
     (3, None, |it| it.strand_leader()),
-    (2, Some(FaultClass::SlowDisk), |it| it.slow_followers()),
+    (2, Some(Fault::SlowDisk), |it| it.slow_followers()),
     (2, None, |it| it.strike_freely()),
     (1, None, |it| {
         it.depose_leader();
@@ -41,7 +41,7 @@ const SHAPES: [(usize, Option<FaultClass>, Shape); 9] = [
         it.depose_leader();
         it.chase_election();
     }),
-    (1, Some(FaultClass::Delay), |it| {
+    (1, Some(Fault::Messages), |it| {
         it.provoke_rivals();
         it.chase_election();
     }),
@@ -49,10 +49,7 @@ const SHAPES: [(usize, Option<FaultClass>, Shape); 9] = [
 
 impl Script {
     /// Each burst has only some kinds of faults, so that those meet often (swarm testing).
-    fn draw_strikes(
-        &mut self,
-        among: &[(FaultClass, BurstStrike)],
-    ) -> Vec<(FaultClass, BurstStrike)> {
+    fn draw_strikes(&mut self, among: &[(Fault, BurstStrike)]) -> Vec<(Fault, BurstStrike)> {
         let mut strikes = among.to_vec();
         strikes.retain(|(class, _)| self.may(*class));
         self.rng.shuffle(&mut strikes);
@@ -61,7 +58,7 @@ impl Script {
     }
 
     pub fn burst(&mut self) -> u64 {
-        let can_split = self.may(FaultClass::Partition) && self.nodes > 2;
+        let can_split = self.may(Fault::Partition) && self.nodes > 2;
         let mut shapes = Vec::new();
         for (weight, needs, shape) in SHAPES {
             if can_split && needs.is_none_or(|class| self.may(class)) {
@@ -91,7 +88,7 @@ impl Script {
     }
 
     /// The burst's own strikes may have used up the restarts.
-    fn strike(&mut self, among: &[(FaultClass, BurstStrike)], target: Target) {
+    fn strike(&mut self, among: &[(Fault, BurstStrike)], target: Target) {
         if among.is_empty() {
             return;
         }
@@ -159,7 +156,7 @@ impl Script {
     /// Each fault hits a node just as it has sent a packet. That may be a candidate, a voter or the winner.
     fn chase_election(&mut self) {
         let mut strikes = self.draw_strikes(&IN_AN_ELECTION);
-        strikes.push((FaultClass::Partition, isolate));
+        strikes.push((Fault::Partition, isolate));
         let mut nth = self.rng.between(1, ELECTION_PACKETS);
         for _ in 0..self.rng.between(2, STRIKES_PER_BURST_MAX) {
             self.wait_for(sends("data"), nth, OUTAGE_MS_MAX / 2);
@@ -171,7 +168,7 @@ impl Script {
 
     /// What a fault has done to a node's files shows only when the node starts on them.
     fn perhaps_test_disks(&mut self) {
-        if self.may(FaultClass::PowerCut) && self.one_in(2) {
+        if self.may(Fault::PowerCut) && self.one_in(2) {
             let nth = *self.rng.pick(&[1, 1, 3, 8]);
             self.wait_for(Milestone::Commits, nth, OUTAGE_MS_MAX);
             let target = self.target();

@@ -4,7 +4,7 @@
 
 use afterimage_host::NodeId;
 
-use crate::generate::fault_class::FaultClass;
+use crate::generate::Fault;
 use crate::generate::script::{IDS_PER_EPISODE, OUTAGE_MS_MAX, Script, sends};
 use crate::generate::strikes::{AT_A_FILE_OPERATION, AT_ONCE, BurstStrike, WHILE_APART};
 use crate::model::plan::{Handling, MessageKind, Milestone};
@@ -74,7 +74,7 @@ impl Script {
     }
 
     /// Returns whether the turn ends with this fault. Otherwise the pivot first promises more.
-    fn strike_disk(&mut self, among: &[(FaultClass, BurstStrike)], pivot: Target) -> bool {
+    fn strike_disk(&mut self, among: &[(Fault, BurstStrike)], pivot: Target) -> bool {
         self.strike(among, pivot);
         let ends_turn = self.one_in(3);
         let within_ms = if ends_turn { PATIENCE_MS } else { 500 };
@@ -87,7 +87,7 @@ impl Script {
 
     /// Returns the step. Held messages reach a node that has moved on since.
     fn block(&mut self, from: &[NodeId], to: &[NodeId]) -> u32 {
-        let is_held = self.may(FaultClass::Delay) && !self.one_in(4);
+        let is_held = self.may(Fault::Messages) && !self.one_in(4);
         // TCP doubles its timeout with each loss, so a longer outage would last into the final checks.
         let (handling, for_ms) = if is_held {
             (Handling::Hold, HOLD_MS)

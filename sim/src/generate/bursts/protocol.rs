@@ -2,7 +2,6 @@
 //! simulator knows neither their messages nor when they commit.
 
 use crate::generate::Fault;
-use crate::generate::fault_class::FaultClass;
 use crate::generate::script::{IDS_PER_EPISODE, Script};
 use crate::model::plan::{MessageKind, Milestone};
 use crate::model::{Action, Plan, Step};
@@ -20,8 +19,7 @@ pub(crate) fn fit(members: u32, chosen: &[Fault]) -> bool {
 
 /// Replaces the plan's steps.
 pub(crate) fn draw(plan: &mut Plan, chosen: &[Fault]) {
-    let classes = chosen.iter().map(|fault| class_of(*fault)).collect();
-    let mut script = Script::new(plan.cluster.nodes, classes, plan.seed);
+    let mut script = Script::new(plan.cluster.nodes, chosen.to_vec(), plan.seed);
     script.at_ms = 3 * SCRIPT_TIMEOUT_MS;
     for number in 1..=BURSTS {
         script.last_id = number * IDS_PER_EPISODE;
@@ -39,20 +37,6 @@ pub(crate) fn draw(plan: &mut Plan, chosen: &[Fault]) {
         }
         // The step `heal` ends the run however long the waits took. This is only its latest time.
         plan.cluster.duration_ms = step.at_ms + waits_ms + 1;
-    }
-}
-
-fn class_of(fault: Fault) -> FaultClass {
-    match fault {
-        Fault::Kill => FaultClass::Kill,
-        Fault::Partition => FaultClass::Partition,
-        Fault::PowerCut => FaultClass::PowerCut,
-        Fault::Messages => FaultClass::Delay,
-        Fault::IoError => FaultClass::IoError,
-        Fault::FullDisk => FaultClass::FullDisk,
-        Fault::SlowDisk => FaultClass::SlowDisk,
-        Fault::Pause => FaultClass::Pause,
-        Fault::ClockJump => FaultClass::Clock,
     }
 }
 

@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::*;
 use crate::generate::script::IDS_PER_EPISODE;
 
-fn drawn(nodes: u32, classes: &[FaultClass], seed: u64, shape: Shape) -> Script {
+fn drawn(nodes: u32, classes: &[Fault], seed: u64, shape: Shape) -> Script {
     let mut script = Script::new(nodes, classes.to_vec(), seed);
     shape(&mut script);
     script
@@ -12,7 +12,7 @@ fn drawn(nodes: u32, classes: &[FaultClass], seed: u64, shape: Shape) -> Script 
 #[test]
 fn a_pivot_talks_to_one_side_at_a_time_and_ends_with_all_links() {
     for (nodes, seed) in (3..=7).flat_map(|nodes| (0..40).map(move |seed| (nodes, seed))) {
-        let script = drawn(nodes, &FaultClass::ALL, seed, Script::turn_on_pivot);
+        let script = drawn(nodes, &Fault::ALL, seed, Script::turn_on_pivot);
         assert!(script.last_id < IDS_PER_EPISODE / 4 * 3);
         let mut blocked = BTreeMap::new();
         let mut majorities = Vec::new();
@@ -50,7 +50,7 @@ fn a_pivot_talks_to_one_side_at_a_time_and_ends_with_all_links() {
 fn a_pivots_messages_are_held_even_if_every_wait_of_the_burst_times_out() {
     let mut outlasting = 0;
     for seed in 0..100 {
-        let script = drawn(3, &FaultClass::ALL, seed, Script::turn_on_pivot);
+        let script = drawn(3, &Fault::ALL, seed, Script::turn_on_pivot);
         let (mut held, mut waited_ms) = (BTreeMap::new(), 0);
         for step in &script.steps {
             let now_ms = step.at_ms + waited_ms;
@@ -76,11 +76,7 @@ fn a_pivots_messages_are_held_even_if_every_wait_of_the_burst_times_out() {
 #[test]
 fn a_node_that_has_fallen_behind_loses_its_connections_before_it_catches_up() {
     for seed in 0..40 {
-        let faults = [
-            FaultClass::Partition,
-            FaultClass::Kill,
-            FaultClass::PowerCut,
-        ];
+        let faults = [Fault::Partition, Fault::Kill, Fault::PowerCut];
         let script = drawn(3, &faults, seed, Script::interrupt_catch_up);
         let actions = Vec::from_iter(script.steps.iter().map(|step| &step.action));
         let [
@@ -101,7 +97,7 @@ fn a_node_that_has_fallen_behind_loses_its_connections_before_it_catches_up() {
 #[test]
 fn a_stranded_leader_is_cut_off_after_its_pause_begins_and_before_its_clock_jumps() {
     let orders = (0..20).map(|seed| {
-        let script = drawn(3, &FaultClass::ALL, seed, Script::strand_leader);
+        let script = drawn(3, &Fault::ALL, seed, Script::strand_leader);
         let [.., first, second, _] = &script.steps[..] else {
             panic!()
         };

@@ -51,7 +51,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::action_text::{cluster_actions, loss_actions};
-use super::fault_names::step_name;
+use super::fault::step_name;
 use super::problem::{PlanError, Problem, quote};
 use super::store_op_text::store_actions;
 use super::words::HOUR_MS;
