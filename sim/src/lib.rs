@@ -22,8 +22,6 @@ pub mod search;
 pub mod campaign;
 
 #[doc(hidden)]
-pub mod __private;
-#[doc(hidden)]
 pub mod runner {
     pub use crate::explain::page;
 }

@@ -66,10 +66,7 @@ fn each_stage_imports_only_earlier_stages() {
     let example = "use crate::execute::Runner; use crate::model::Plan; crate::plan::Net";
     assert_eq!(later_imports("check", example), ["execute", "plan"]);
     for (path, statements) in sources() {
-        for statement in statements
-            .iter()
-            .filter(|_| !["lib", "__private"].contains(&stage_of(&path)))
-        {
+        for statement in statements.iter().filter(|_| stage_of(&path) != "lib") {
             let later = later_imports(stage_of(&path), statement);
             assert!(later.is_empty(), "{}: {later:?}", path.display());
         }
