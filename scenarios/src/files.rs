@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use afterimage_sim::user_files::atomic::{self, links_from, parent_of};
-pub use afterimage_sim::user_files::encoding::{decode, decode_leniently};
+pub use afterimage_sim::user_files::encoding::decode;
 
 use crate::error::Error;
 use crate::out::{delivered, privacy};

@@ -248,10 +248,7 @@ impl Campaign {
         let stored = search
             .as_ref()
             .map_or(0, |search| self.load_corpus(search, seeds));
-        if let Ok(seed) = std::env::var(REPLAY) {
-            let Ok(seed) = seed.parse() else {
-                panic!("{REPLAY}={seed}: the seed must be a decimal number");
-            };
+        if let Some(seed) = seed_to_replay() {
             let plan = match &search {
                 Some(search) => self.plan_of_search(protocol, &runner, search, seed),
                 None => self.plan(protocol, seed),
@@ -374,7 +371,7 @@ impl Campaign {
             Err(error) => panic!("invalid plan: {error}"),
         };
         let mut explained = self.runner(subject).explain(&parsed, replay_command(None));
-        if is_hand_written(plan) {
+        if is_hand_written(plan, None) {
             require_effects(&mut explained.report);
         }
         self.conclude(explained)
@@ -532,6 +529,15 @@ impl Campaign {
         };
         campaigned
     }
+}
+
+#[track_caller]
+fn seed_to_replay() -> Option<u64> {
+    let text = std::env::var(REPLAY).ok()?;
+    let Ok(seed) = text.parse() else {
+        panic!("{REPLAY}={text}: the seed must be a decimal number");
+    };
+    Some(seed)
 }
 
 /// The failure of a campaign whose other seeds would be refused like this run.

@@ -8,6 +8,8 @@ use afterimage_disk::__private::safe_line;
 use afterimage_disk::lines::WIDTH;
 use afterimage_disk::numbers::{grouped, plural, seconds};
 use anstyle::Style;
+use textwrap::core::Word;
+use textwrap::wrap_algorithms::wrap_first_fit;
 
 use super::labels::Name;
 use super::report::{CampaignReport, Counts, Planned, Totals};
@@ -217,24 +219,15 @@ fn wrap(items: &[String]) -> String {
     if items.is_empty() {
         return "none".to_owned();
     }
-    let mut text = String::new();
-    let mut column = INDENT;
-    for (i, item) in items.iter().enumerate() {
-        let last = i + 1 == items.len();
-        // The separator takes two more characters.
-        if column > INDENT && column + item.len() + 2 > WIDTH {
-            text += "\n";
-            text += &" ".repeat(INDENT);
-            column = INDENT;
-        } else if i > 0 {
-            text += " ";
-            column += 1;
-        }
-        text += item;
-        text += if last { "" } else { "," };
-        column += item.len() + 1;
-    }
-    text
+    // An item has a space of its own, at which no line may end.
+    let items = Vec::from_iter(items.iter().map(|item| format!("{item}, ")));
+    let words = Vec::from_iter(items.iter().map(|item| Word::from(item)));
+    let lines = wrap_first_fit(&words, &[(WIDTH - INDENT) as f64]);
+    let lines = lines
+        .iter()
+        .map(|line| Vec::from_iter(line.iter().map(|item| item.word)).join(" "));
+    let text = Vec::from_iter(lines).join(&format!("\n{:INDENT$}", ""));
+    text.trim_end_matches(',').to_owned()
 }
 
 #[cfg(test)]

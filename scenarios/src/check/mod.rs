@@ -218,7 +218,7 @@ fn read(path: &Path) -> Result<String, Error> {
     } else {
         bytes = files::read(path)?;
     }
-    files::decode_leniently(bytes).map_err(|what| Error::in_file(path, what))
+    files::decode(bytes).map_err(|what| Error::in_file(path, what))
 }
 
 /// Says what the verdict does not rest on.

@@ -30,9 +30,7 @@ fn text_of(path: &Path) -> Result<String, Error> {
             "a cluster file must be a regular file of at most 1 MiB",
         ));
     }
-    Ok(files::read_text(path)?
-        .trim_start_matches('\u{feff}')
-        .replace("\r\n", "\n"))
+    Ok(files::read_text(path)?.replace("\r\n", "\n"))
 }
 
 pub fn user_variables() -> BTreeMap<String, String> {

@@ -114,7 +114,7 @@ fn parse(
     let cluster = cluster::stored::attach(&mut file, path, named, consent, images)?;
     let scenario = &file.plan.scenario;
     if is_known(scenario) || cluster.is_some() {
-        let is_hand_written = is_hand_written(text);
+        let is_hand_written = is_hand_written(text, subject::get().protocol_name());
         Ok(PlanFile {
             file,
             cluster,

@@ -14,9 +14,6 @@ use crate::model::run::RunOptions;
 use crate::model::story::{Account, Story};
 use crate::model::{Plan, RunReport};
 
-/// Members that another crate implements, on a [`World`](super::world::World) of their own. They run
-/// outside of this process, so a panic or a hang of their run is no verdict on them.
-
 /// What a [`Runner`] tests: a [user's protocol](super::protocol::UserProtocol), or members that another
 /// crate implements. Only [`Subject::run`] is required.
 #[allow(unused_variables, reason = "the names document the arguments")]

@@ -14,7 +14,7 @@
 
 use afterimage_host::NodeId;
 
-use super::protocol::Fault;
+use super::Fault;
 use super::ratio;
 use crate::disk::{CrashPoint, Keep, Pattern};
 use crate::model::plan::{Milestone, Workload};

@@ -104,11 +104,10 @@ pub fn idle_steps(report: &RunReport) -> Vec<IdleStep> {
 
 /// Whether the text is a bare plan, other than as the simulator prints it. A generated or shrunk
 /// plan may have idle steps by chance. In a hand-written plan, each step is meant to happen.
-pub fn is_hand_written(text: &str) -> bool {
-    text.parse::<Plan>().is_ok_and(|plan| {
-        let lines = text
-            .lines()
-            .map(|line| line.trim_start_matches('\u{feff}').trim());
+/// `protocol` is that of [`Plan::read`].
+pub fn is_hand_written(text: &str, protocol: Option<&'static str>) -> bool {
+    Plan::read(text, protocol).is_ok_and(|plan| {
+        let lines = text.lines().map(str::trim);
         let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
         lines
             .flat_map(str::split_whitespace)

@@ -211,7 +211,8 @@ impl Kv {
         Self::default()
     }
 
-    pub fn len(&self) -> usize {
+    /// The number of keys that have a value.
+    pub fn keys(&self) -> usize {
         self.slots.len()
     }
 

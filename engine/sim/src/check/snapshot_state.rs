@@ -166,7 +166,7 @@ impl SnapshotState {
             Some((key, [index, _])) => {
                 Err(format!("lacks the value that entry {index} gave key {key}"))
             }
-            None if values.len() > expected.values.len() => {
+            None if values.keys() > expected.values.len() => {
                 Err("has a key of a later entry".to_owned())
             }
             None => Ok(()),

@@ -192,7 +192,7 @@ impl<H: Hooks> ProtocolRun<H> {
         for output in outputs.drain(..) {
             match output {
                 Output::Uses { to, connection } => {
-                    self.connections.use_connection((node, to), connection)
+                    self.connections.use_connection((node, to), connection);
                 }
                 Output::Send { to, message } => self.send(node, to, message),
                 Output::Reply {

@@ -152,7 +152,6 @@ impl SeedFile {
         protocol: Option<&'static str>,
         seeded_bugs: &[MutantInfo],
     ) -> Result<SeedFile, SeedFileError> {
-        let text = text.trim_start_matches('\u{feff}');
         if is_bare_plan(text) {
             let passes = Expectation {
                 mutant: None,
@@ -271,7 +270,7 @@ impl fmt::Display for SeedFile {
 
 /// The text of a seed file with another plan. The rest, comments included, stays as it is.
 pub(crate) fn with_plan(text: &str, plan: &Plan) -> Result<String, toml::de::Error> {
-    let mut text = text.trim_start_matches('\u{feff}').to_owned();
+    let mut text = text.to_owned();
     let raw: RawFile = toml::from_str(&text)?;
     text.replace_range(raw.plan.span(), &quoted_plan(plan));
     Ok(text)

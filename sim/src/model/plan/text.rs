@@ -183,7 +183,6 @@ struct Parser {
 
 impl Parser {
     fn read(mut self, text: &str) -> Result<Plan, PlanError> {
-        let text = text.trim_start_matches('\u{feff}');
         let in_line = |line| move |problem| PlanError { line, problem };
         for (number, line) in (1..).zip(text.lines()) {
             self.line(line).map_err(in_line(number))?;

@@ -8,12 +8,14 @@ use afterimage_disk::recording;
 
 use super::FileError;
 use super::atomic::Replacement;
-use super::encoding::{decode_leniently, encode_like};
+use super::encoding::decode;
 use crate::model::Plan;
 use crate::model::plan::seed_file::with_plan;
 
 /// Far more than any plan has. A device or a data file is refused without being read to its end.
 const FILE_MIB_MAX: u64 = 64;
+/// Enough to recognise a recording.
+const HEAD_BYTES: usize = 256;
 
 fn unreadable(path: &Path, error: &io::Error) -> FileError {
     FileError::new(path, format!("cannot read it: {error}"))
@@ -22,13 +24,18 @@ fn unreadable(path: &Path, error: &io::Error) -> FileError {
 fn bytes_of(path: &Path) -> Result<Vec<u8>, FileError> {
     let (mut bytes, max) = (Vec::new(), FILE_MIB_MAX << 20);
     let read = File::open(path).and_then(|file| file.take(max + 1).read_to_end(&mut bytes));
-    let unmarked = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);
+    let head = &bytes[..bytes.len().min(HEAD_BYTES)];
     let why = match read {
         Err(error) if error.kind() == ErrorKind::IsADirectory => {
             "this is a directory; `regress` runs all plans in one".to_owned()
         }
         Err(error) => return Err(unreadable(path, &error)),
-        Ok(_) if unmarked.starts_with(recording::FORMAT.as_bytes()) => {
+        Ok(_)
+            if encoding_rs::UTF_8
+                .decode(head)
+                .0
+                .starts_with(recording::FORMAT) =>
+        {
             "this is not a plan; for a recording, use `explore FILE`, or \
              `replay FILE --crash ID --into DIR`"
                 .to_owned()
@@ -42,8 +49,8 @@ fn bytes_of(path: &Path) -> Result<Vec<u8>, FileError> {
 }
 
 /// The text with LF as its line end, and the line end that the file has.
-fn decoded(path: &Path, bytes: Vec<u8>) -> Result<(String, &'static str), FileError> {
-    let text = decode_leniently(bytes);
+fn read(path: &Path) -> Result<(String, &'static str), FileError> {
+    let text = decode(bytes_of(path)?);
     let text = text.map_err(|why| FileError::new(path, format!("this is not a plan: {why}")))?;
     let end = ["\r\n", "\n", "\r"]
         .into_iter()
@@ -55,15 +62,14 @@ fn decoded(path: &Path, bytes: Vec<u8>) -> Result<(String, &'static str), FileEr
 }
 
 pub fn text_of(path: &Path) -> Result<String, FileError> {
-    Ok(decoded(path, bytes_of(path)?)?.0)
+    Ok(read(path)?.0)
 }
 
-/// Puts another plan into a seed file. Its other text, its encoding and its line ends stay.
+/// Puts another plan into a seed file. Its other text and its line ends stay, and it is written as UTF-8.
 pub fn replace_plan(path: &Path, plan: &Plan) -> Result<(), FileError> {
-    let old = bytes_of(path)?;
-    let (text, line_end) = decoded(path, old.clone())?;
+    let (text, line_end) = read(path)?;
     let text = with_plan(&text, plan).map_err(|why| FileError::new(path, why))?;
-    let new = Replacement::of(path, &encode_like(&old, &text.replace('\n', line_end)));
+    let new = Replacement::of(path, text.replace('\n', line_end).as_bytes());
     new.and_then(Replacement::commit)
         .map_err(|why| FileError::new(path, format!("cannot write it: {why}")))
 }

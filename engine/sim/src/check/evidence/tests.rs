@@ -375,7 +375,7 @@ fn a_member_that_doubts_its_votes_confirms_no_read() {
         for &seen in earlier {
             match seen {
                 Earlier::Doubts(doubt) => {
-                    run = run.learns(2, EngineFact::Repair(&RepairFact::Doubts(doubt)))
+                    run = run.learns(2, EngineFact::Repair(&RepairFact::Doubts(doubt)));
                 }
                 Earlier::LossAccepted => {
                     let accepted =
