@@ -16,6 +16,7 @@ use afterimage_engine_sim::contents;
 use afterimage_openraft::{LogStore, SnapshotStore, StateMachine, Stepper, position, safe};
 use afterimage_sim::member::*;
 use afterimage_sim::mutants::{FsBug, Plant};
+use openraft::async_runtime::WatchReceiver;
 use openraft::{
     BasicNode, ChangeMembers, Config, ReadPolicy, ServerState, Snapshot, SnapshotPolicy,
 };

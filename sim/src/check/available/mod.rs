@@ -7,7 +7,7 @@
 //! - `changes`: a change of the members neither destroys the majority nor is refused forever.
 //!
 //! Besides the records, it is given [`Condition`]s: what the faults do at the moment. A deadline
-//! counts only the time in which a member has no necessary work: see [`health::Health::idle_us`].
+//! counts only the time in which a member has no necessary work: see `Health::idle_us`.
 
 mod calls;
 mod catch_up;
