@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use afterimage_engine::__private::Knob;
 use afterimage_engine_sim::generate::plan_of_seed;
+use afterimage_host::knob::Knob;
 use afterimage_sim::plan::Plan;
 
 /// The code in this directory of the repository, without tests.
@@ -55,8 +55,9 @@ fn blocks(text: &str, head: &str) -> String {
 
 #[test]
 fn each_public_call_of_a_store_and_a_node_is_made() {
-    // These only return a field, or hand on to a call that is made. The simulation of OpenRaft makes the last one.
-    let trivial = "dir hinter preparer into_machine leader machine open_strict";
+    // These only return a field, or hand on to a call that is made. The simulation of OpenRaft calls
+    // `open_strict`, and that of the server calls `forgive_backlog`.
+    let trivial = "dir into_machine is_restoring leader machine open_strict forgive_backlog";
     let engine = source("engine/src");
     let methods =
         blocks(&engine, "impl Store {") + &blocks(&engine, "impl<S: StateMachine> Node<S> {");

@@ -82,7 +82,7 @@ struct Reported {
 }
 
 impl CorruptionReported {
-    pub fn forget(&mut self, id: NodeId) {
+    pub(crate) fn forget(&mut self, id: NodeId) {
         self.nodes.entry(id).or_default().proof = Proof::default();
     }
 }

@@ -38,7 +38,7 @@ impl ViolationDetail {
 
     /// Puts `prefix` and a colon before the text.
     #[cold]
-    pub fn prefixed(self, prefix: &str) -> Self {
+    pub(crate) fn prefixed(self, prefix: &str) -> Self {
         ViolationDetail {
             text: format!("{prefix}: {}", self.text),
             ..self

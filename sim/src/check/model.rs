@@ -110,15 +110,6 @@ impl ClusterModel {
         self.nodes.get(&id).unwrap_or(&self.unknown)
     }
 
-    /// The index up to which every node has a snapshot, or 0.
-    pub fn snapshot_everywhere(&self) -> Index {
-        self.nodes
-            .values()
-            .map(|node| node.store.snapshot_index())
-            .min()
-            .unwrap_or_default()
-    }
-
     /// Whether the node is in the committed membership. `true` if no membership is known.
     pub fn is_member(&self, id: NodeId) -> bool {
         self.members.as_ref().is_none_or(|(_, m)| takes_part(m, id))
@@ -151,7 +142,7 @@ impl ClusterModel {
 
     /// Whether the nodes with undamaged disks, without `except`, are a quorum. If not, the only
     /// copy of a committed entry may be gone, through no fault of the protocol.
-    pub fn has_healthy_quorum(&self, except: Option<NodeId>) -> bool {
+    pub(crate) fn has_healthy_quorum(&self, except: Option<NodeId>) -> bool {
         self.is_quorum(|id| Some(id) != except && self.is_healthy(id))
     }
 

@@ -19,7 +19,7 @@ impl<T> Default for Span<T> {
 
 impl<T> Span<T> {
     /// An empty span whose first item will have this index, which must not be 0.
-    pub fn starting_at(first: Index) -> Self {
+    pub(crate) fn starting_at(first: Index) -> Self {
         assert!(first >= Index(1), "index 0 is the position before the log");
         Span {
             first,
@@ -48,7 +48,7 @@ impl<T> Span<T> {
 
     /// Removes and returns everything from `from` on. If `from` is below the first index, the span
     /// begins there from now on.
-    pub fn cut_from(&mut self, from: Index) -> Vec<T> {
+    pub(crate) fn cut_from(&mut self, from: Index) -> Vec<T> {
         if from > self.last() {
             return Vec::new();
         }
@@ -58,14 +58,14 @@ impl<T> Span<T> {
     }
 
     /// Drops the items below `first`. [`Span::last`] does not change, even if none are left.
-    pub fn forget_below(&mut self, first: Index) {
+    pub(crate) fn forget_below(&mut self, first: Index) {
         while self.first < first && self.items.pop_front().is_some() {
             self.first = self.first.next();
         }
     }
 
     /// The items from `from` on, with their indexes.
-    pub fn iter_from(&self, from: Index) -> impl Iterator<Item = (Index, &T)> {
+    pub(crate) fn iter_from(&self, from: Index) -> impl Iterator<Item = (Index, &T)> {
         let skip = from.0.saturating_sub(self.first.0);
         let skip = usize::try_from(skip).unwrap_or(usize::MAX);
         self.items

@@ -86,7 +86,7 @@ impl StoreModel {
         self.snapshot
     }
 
-    pub fn give_snapshot(&mut self, last_index: Index, last_term: Term, crc: u32) {
+    pub(crate) fn give_snapshot(&mut self, last_index: Index, last_term: Term, crc: u32) {
         self.snapshots_given.insert((last_index, last_term, crc));
     }
 

@@ -53,7 +53,7 @@ impl Drop for Ambient {
 }
 
 /// Sets this thread's time since the run began, and the offset of its wall clock.
-pub fn set_now(now_us: u64, ahead_ms: i64) {
+pub(crate) fn set_now(now_us: u64, ahead_ms: i64) {
     SIMULATED.set(SIMULATED.get().map(|simulated| Simulated {
         now_us,
         ahead_ms,

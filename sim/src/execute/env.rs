@@ -37,7 +37,7 @@ impl SimEnv {
     }
 
     /// Sets this clock, and the one behind `std::time` on this thread (`ambient.rs`).
-    pub fn set_now(&self, now_us: u64, ahead_ms: i64) {
+    pub(crate) fn set_now(&self, now_us: u64, ahead_ms: i64) {
         self.now_us.store(now_us, Ordering::Relaxed);
         self.ahead_ms.store(ahead_ms, Ordering::Relaxed);
         ambient::set_now(now_us, ahead_ms);
@@ -49,7 +49,7 @@ impl SimEnv {
 
     /// Like [`SimEnv::take_events`], but leaves an empty buffer to the node, so that none has to be
     /// allocated.
-    pub fn swap_events(&self, empty: &mut Vec<Event>) {
+    pub(crate) fn swap_events(&self, empty: &mut Vec<Event>) {
         assert!(empty.is_empty(), "the buffer must be empty");
         std::mem::swap(&mut self.lock().events, empty);
     }

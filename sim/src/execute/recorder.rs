@@ -96,7 +96,7 @@ impl Recorder {
     }
 
     /// Gives up the older half of a trace that has outgrown its limit.
-    pub fn trim_trace(&mut self) {
+    pub(crate) fn trim_trace(&mut self) {
         self.trim_trace_with(|_| None);
     }
 
@@ -276,7 +276,7 @@ impl Recorder {
 
     /// Adds the events of a *probe*, a trial recovery on a copy of a disk, to the walkthrough. The
     /// next record has the probe's result.
-    pub fn add_probe_events(&mut self, events: Vec<TraceEvent>) {
+    pub(crate) fn add_probe_events(&mut self, events: Vec<TraceEvent>) {
         if let Some(walkthrough) = &mut self.walkthrough {
             walkthrough.on_a_copy(events);
         }

@@ -21,7 +21,7 @@ use crate::model::{Finding, Plan, RunReport};
 use crate::panics;
 
 /// A run that makes no progress for this long in real time must be in an endless loop.
-pub const RUN_MAX: Duration = Duration::from_mins(2);
+pub(crate) const RUN_MAX: Duration = Duration::from_mins(2);
 /// The same limit for a single call of a member.
 pub(crate) const CALL_MAX: Duration = Duration::from_secs(20);
 

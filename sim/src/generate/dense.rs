@@ -83,7 +83,7 @@ pub struct Vocabulary {
 }
 
 impl Vocabulary {
-    pub const UNBOUNDED: &str = "unbounded";
+    pub(crate) const UNBOUNDED: &str = "unbounded";
 
     pub fn new(dialect: impl Dialect + 'static) -> Self {
         Vocabulary {

@@ -242,11 +242,11 @@ impl StepEffects {
     }
 
     /// Notes that these steps had an effect.
-    pub fn credit(&mut self, ids: impl IntoIterator<Item = u32>) {
+    pub(crate) fn credit(&mut self, ids: impl IntoIterator<Item = u32>) {
         self.effective.extend(ids);
     }
 
-    pub fn has_had_effect(&self, id: u32) -> bool {
+    pub(crate) fn has_had_effect(&self, id: u32) -> bool {
         self.effective.contains(&id)
     }
 

@@ -170,12 +170,12 @@ impl Clients {
     }
 
     /// The members that they take for the leader.
-    pub fn supposed_leaders(&self) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn supposed_leaders(&self) -> impl Iterator<Item = NodeId> {
         self.all.iter().filter_map(|client| client.leader)
     }
 
     /// The repeated requests that members have worked off since the faults ended.
-    pub fn surplus_answers(&self) -> u64 {
+    pub(crate) fn surplus_answers(&self) -> u64 {
         self.all.iter().map(|client| client.surplus_answers).sum()
     }
 

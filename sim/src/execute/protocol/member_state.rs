@@ -68,7 +68,7 @@ impl MemberState {
     }
 
     /// Destructors may close files.
-    pub fn drop_process(&mut self) {
+    pub(crate) fn drop_process(&mut self) {
         self.scope.enter(|| self.process = Process::Off);
     }
 }

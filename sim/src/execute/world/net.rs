@@ -55,7 +55,7 @@ impl Filter {
         self.kind.covers(self.naming, kind) && self.links.contains(&link)
     }
 
-    pub fn holds_reads_of(&self, node: NodeId) -> bool {
+    pub(crate) fn holds_reads_of(&self, node: NodeId) -> bool {
         self.kind == MessageKind::READ.handled(Handling::Hold)
             && self.links.iter().any(|(from, _)| *from == node)
     }
@@ -126,7 +126,7 @@ impl SimNet {
     }
 
     /// Cuts these links until the end of the run.
-    pub fn sever(&mut self, links: BTreeSet<Link>) {
+    pub(crate) fn sever(&mut self, links: BTreeSet<Link>) {
         self.severed.extend(links);
     }
 
@@ -153,7 +153,7 @@ impl SimNet {
     }
 
     /// The steps that make this link lose messages of this kind.
-    pub fn losing_steps(&self, link: Link, kind: &str) -> impl Iterator<Item = u32> {
+    pub(crate) fn losing_steps(&self, link: Link, kind: &str) -> impl Iterator<Item = u32> {
         let filters = self.filters.iter();
         filters
             .filter(move |(_, filter)| !filter.kind.is_held() && filter.catches(link, kind))
@@ -180,7 +180,7 @@ impl SimNet {
 
     /// Restores the links of an intermittent partition, or cuts them again. Returns whether the
     /// partition still exists.
-    pub fn toggle_cut(&mut self, step_id: u32) -> bool {
+    pub(crate) fn toggle_cut(&mut self, step_id: u32) -> bool {
         let Some(cut) = self.cuts.get_mut(&step_id) else {
             return false;
         };

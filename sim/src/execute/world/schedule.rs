@@ -85,7 +85,7 @@ impl<M: Members> World<M> {
     }
 
     /// Queues the steps from index `from` up to and including the next `await`.
-    pub fn queue_steps(&mut self, from: usize) {
+    pub(crate) fn queue_steps(&mut self, from: usize) {
         let end_ms = (self.traits.waits_extend_plan).then_some(self.plan.cluster.duration_ms);
         for (step_index, step) in self.plan.steps.iter().enumerate().skip(from) {
             let time_us = step.at_ms * 1000 + self.schedule.waited_us;

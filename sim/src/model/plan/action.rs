@@ -261,7 +261,7 @@ impl Action {
     }
 
     /// Like [`Action::target`], but mutable.
-    pub fn target_mut(&mut self) -> Option<&mut Target> {
+    pub(crate) fn target_mut(&mut self) -> Option<&mut Target> {
         match self {
             Action::Crash { target, .. }
             | Action::Kill { target, .. }

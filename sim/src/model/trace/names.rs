@@ -30,7 +30,7 @@ impl fmt::Display for EntryName {
 }
 
 /// Lists entries as `term/index`, with consecutive ones of a term as a range: `1/4 2/5..9`.
-pub fn entry_names(entries: impl Iterator<Item = (Term, Index)>) -> String {
+pub(crate) fn entry_names(entries: impl Iterator<Item = (Term, Index)>) -> String {
     let names = entry_ranges(entries)
         .into_iter()
         .map(|[term, first, last]| {
@@ -44,7 +44,7 @@ pub fn entry_names(entries: impl Iterator<Item = (Term, Index)>) -> String {
 }
 
 /// Groups consecutive entries of one term into `[term, first index, last index]`.
-pub fn entry_ranges(entries: impl Iterator<Item = (Term, Index)>) -> Vec<[u64; 3]> {
+pub(crate) fn entry_ranges(entries: impl Iterator<Item = (Term, Index)>) -> Vec<[u64; 3]> {
     let mut ranges: Vec<[u64; 3]> = Vec::new();
     for (Term(term), Index(index)) in entries {
         match ranges.last_mut() {
@@ -56,11 +56,11 @@ pub fn entry_ranges(entries: impl Iterator<Item = (Term, Index)>) -> Vec<[u64; 3
 }
 
 /// `n1` for node 1, and so on.
-pub fn node_names<'a>(ids: impl IntoIterator<Item = &'a NodeId>) -> Vec<String> {
+pub(crate) fn node_names<'a>(ids: impl IntoIterator<Item = &'a NodeId>) -> Vec<String> {
     ids.into_iter().map(|id| format!("n{id}")).collect()
 }
 
-pub fn role_name(role: Role) -> &'static str {
+pub(crate) fn role_name(role: Role) -> &'static str {
     match role {
         Role::Follower => "follower",
         Role::PreCandidate => "pre-candidate",
@@ -90,7 +90,7 @@ pub fn short(path: &str) -> Cow<'_, str> {
 const FIXED_NAMES: [&str; 3] = ["snapshot", "hardstate", "LOCK"];
 
 /// Applies [`short`] to each path of a store's file in `text`. All else, including spacing, stays.
-pub fn short_all(text: &str) -> String {
+pub(crate) fn short_all(text: &str) -> String {
     let in_word = |c: char| c.is_ascii_alphanumeric() || "/._-".contains(c);
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
@@ -117,7 +117,7 @@ pub fn short_all(text: &str) -> String {
 }
 
 /// Whether this is a temporary file, which the store renames once it is complete.
-pub fn is_temporary(path: &str) -> bool {
+pub(crate) fn is_temporary(path: &str) -> bool {
     path.ends_with(".tmp")
 }
 

@@ -54,7 +54,7 @@ impl Replacement {
     }
 
     /// Like [`Replacement::commit`], but fails with `AlreadyExists` instead of replacing a file.
-    pub fn commit_new(self) -> io::Result<()> {
+    pub(crate) fn commit_new(self) -> io::Result<()> {
         self.file().sync_all()?;
         self.temporary.persist_noclobber(&self.target)?;
         sync_dir(parent_of(&self.target))
