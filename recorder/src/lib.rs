@@ -1,4 +1,10 @@
 #![doc = include_str!("../README.md")]
+//!
+//! # What is here
+//!
+//! A test needs [`Test`], and perhaps [`Faults`], [`Limits`], [`Backend`] and [`TestReport`]. The other
+//! names are its stages, such as [`record`] and [`search`], which the command `afterimage` and the
+//! simulated machines of a cluster also use one by one.
 
 // Begin with `Test`, whose runner does everything from a program to a report. `run` records the
 // program, in a `mount` or by a `trace`. Both report to `capture`, and `source` finds the line of
@@ -46,32 +52,27 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 pub use afterimage_disk::recording;
 
 pub use capture::acks::AckTexts;
+pub use capture::notes::leaves_out;
 pub use capture::tree::TreeError;
-pub use capture::{CallKind, Decision, FaultHook, FileCall};
-pub use capture::{Changes, notes::leaves_out};
-pub use check::Trouble;
-pub use check::{Check, Checking, Comparison, Function, Isolation, SearchOptions};
-pub use error::TestError;
-pub use error::succeeded;
+pub use capture::{CallKind, Changes, Decision, FaultHook, FileCall};
+pub use check::{Check, Checking, Comparison, Function, Isolation, SearchOptions, Trouble};
+pub use error::{TestError, succeeded};
 pub use explore::search;
 pub use faults::Faults;
 pub use home::has_home;
 pub use inputs::{Input, Inputs};
 pub use layout::{lay_out, lay_out_entries, lay_out_without_set_id};
 pub use limits::Limits;
-pub use mount::MountError;
-pub use mount::{Dir, Mount};
+pub use mount::{Dir, Mount, MountError};
 pub use recovery::{Recovery, SecondCrashes};
 pub use report::findings::{FindingList, ReplayCommand, listed_findings};
 pub use report::text::TextOptions;
 pub use report::{
-    FaultFinding, FaultReport, LaterSaveFinding, LaterSaveReport, LaterSaveStart, Outcome,
-    TestReport, cause,
+    FaultFinding, FaultReport, Found, LaterSaveFinding, LaterSaveReport, LaterSaveStart, Outcome,
+    TestReport, TestResult, cause, set_aside, size,
 };
-pub use report::{Found, TestResult, set_aside, size};
 pub use resume::Resume;
-pub use run::{Backend, RecordError};
-pub use run::{Program, Recorder, Run, RunOptions, Session, name_of, record};
+pub use run::{Backend, Program, RecordError, Recorder, Run, RunOptions, Session, name_of, record};
 pub use sandbox::{Refusal, SandboxError, is_optional_cache};
 pub use scratch::ScratchDir;
 pub use supervisor::kill_checks_and_exit;

@@ -87,7 +87,6 @@ use std::sync::Arc;
 
 use afterimage_fs::Fs;
 
-pub use crate::choices::Level;
 pub use allocate::Allocate;
 pub use attributes::{Attributes, Stat};
 pub use callers::Callers;

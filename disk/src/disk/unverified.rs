@@ -72,7 +72,7 @@ fn length(entry: &Entry) -> Option<u64> {
 }
 
 /// The text without its numbers.
-pub fn kind_of(text: &str) -> String {
+fn kind_of(text: &str) -> String {
     text.replace(char::is_numeric, "")
 }
 

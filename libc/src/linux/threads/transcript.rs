@@ -95,10 +95,10 @@ impl<'a> Transcript<'a> {
                 self.turn(format!("thread {}", id + 1), &stack, deed);
             }
             Message::Waits(thread, waiter) => {
-                self.waiters.push((CallingThread { thread, stack }, waiter))
+                self.waiters.push((CallingThread { thread, stack }, waiter));
             }
             Message::Blocked(thread, wait) => {
-                self.blocked.add(CallingThread { thread, stack }, wait)
+                self.blocked.add(CallingThread { thread, stack }, wait);
             }
             Message::Panics(id, text) => self.panics.begin(id, text),
             Message::Catches(id) => self.panics.catch(id, stack),
