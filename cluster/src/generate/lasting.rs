@@ -24,10 +24,11 @@ impl Episodes {
         };
         let (side, other) = (side_of(target), Side::Nodes(self.some_nodes(1)));
         let all = Side::Nodes(self.some_nodes(u32::MAX));
-        let lose = |from, to| Action::Lose {
+        let lose = |from, to| Action::Filter {
             from,
             to,
-            kind: MessageKind::ANY.handled(Handling::Lose),
+            kind: MessageKind::ANY,
+            handling: Handling::Lose,
             for_ms,
         };
         // A leader that hears nobody is the hardest case, because the others still hear it.

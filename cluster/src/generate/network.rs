@@ -38,14 +38,12 @@ impl Episodes {
             1 => (Side::Nodes(self.some_nodes(1)), None),
             _ => (Side::Nodes(self.some_nodes(u32::MAX)), Some(Side::Leader)),
         };
-        let (kind, for_ms) = (
-            MessageKind::ANY.handled(Handling::Hold),
-            self.spread(200, 8000),
-        );
-        self.push(Action::Lose {
+        let for_ms = self.spread(200, 8000);
+        self.push(Action::Filter {
             from,
             to,
-            kind,
+            kind: MessageKind::ANY,
+            handling: Handling::Hold,
             for_ms,
         });
         for_ms

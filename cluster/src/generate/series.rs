@@ -103,10 +103,11 @@ impl Episodes {
         } else {
             Handling::Lose
         };
-        self.begin(Action::Lose {
+        self.begin(Action::Filter {
             from,
             to,
-            kind: kind.handled(handling),
+            kind,
+            handling,
             for_ms: LASTING_MS,
         })
     }

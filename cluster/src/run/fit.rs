@@ -88,7 +88,7 @@ pub(super) fn why_skipped(action: &Action) -> Option<&'static str> {
         | Action::Upgrade { .. }
         | Action::Full { .. }
         | Action::Slow { .. }
-        | Action::Lose { .. }
+        | Action::Filter { .. }
         | Action::Mend { .. }
         | Action::Await { .. }
         | Action::Heal

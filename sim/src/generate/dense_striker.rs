@@ -99,10 +99,11 @@ impl DenseStriker {
     pub fn lose_all(&mut self, at_ms: u64, from: Side, kind: MessageKind, for_ms: u64) {
         self.generator.push(
             at_ms,
-            Action::Lose {
+            Action::Filter {
                 from,
                 to: None,
                 kind,
+                handling: Handling::Lose,
                 for_ms,
             },
         );
@@ -183,11 +184,12 @@ impl Striker for DenseStriker {
         } else {
             MessageKind::ANY
         };
-        let (kind, for_ms) = (kind.handled(handling), self.for_ms());
-        self.push(Action::Lose {
+        let for_ms = self.for_ms();
+        self.push(Action::Filter {
             from,
             to,
             kind,
+            handling,
             for_ms,
         });
     }

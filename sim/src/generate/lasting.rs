@@ -5,8 +5,8 @@ use afterimage_host::NodeId;
 
 use super::generator::FaultGenerator;
 use super::ratio;
-use crate::model::plan::MessageKind;
 use crate::model::plan::words::HOUR_MS;
+use crate::model::plan::{Handling, MessageKind};
 use crate::model::{Action, Side, Target};
 
 /// A disk that is this much slower completes no sync within a run.
@@ -32,10 +32,11 @@ impl FaultGenerator {
         } else {
             any
         };
-        let lose = |from, to, kind| Action::Lose {
+        let lose = |from, to, kind| Action::Filter {
             from,
             to,
             kind,
+            handling: Handling::Lose,
             for_ms,
         };
         match self.rng.below(11) {

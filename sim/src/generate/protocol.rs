@@ -22,9 +22,9 @@ impl Fault {
     /// `None` for damage to durable data, because not every protocol has checksums.
     pub fn of(action: &Action) -> Option<Fault> {
         Some(match action {
-            Action::Lose { kind, .. } if kind.is_held() => Fault::Messages,
+            Action::Filter { handling, .. } if handling.holds() => Fault::Messages,
             Action::Kill { .. } => Fault::Kill,
-            Action::Partition { .. } | Action::Lose { .. } => Fault::Partition,
+            Action::Partition { .. } | Action::Filter { .. } => Fault::Partition,
             Action::Crash { .. } => Fault::PowerCut,
             Action::Fail { trigger, .. } if trigger.fault.is_latent() => return None,
             Action::Fail { .. } | Action::Evict { .. } => Fault::IoError,

@@ -327,8 +327,8 @@ impl StepEffects {
             }
             Action::Full { .. } | Action::Store(StoreOp::Full { .. }) => Reason::SpaceSufficed,
             Action::Evict { .. } | Action::Store(StoreOp::Evict) => Reason::CacheAgreed,
-            Action::Lose { kind, .. } if kind.is_held() => Reason::NothingDelayed,
-            Action::Partition { .. } | Action::Lose { .. } => Reason::NothingDropped,
+            Action::Filter { handling, .. } if handling.holds() => Reason::NothingDelayed,
+            Action::Partition { .. } | Action::Filter { .. } => Reason::NothingDropped,
             Action::Slow { .. }
             | Action::Pause { .. }
             | Action::Stall { .. }

@@ -49,7 +49,7 @@ fn without_spare(plan: &Plan, removed: NodeId) -> Plan {
 
 fn steps_naming(plan: &Plan, id: NodeId) -> usize {
     let names = |step: &&Step| match &step.action {
-        Action::Partition { side, .. } | Action::Lose { from: side, .. } => {
+        Action::Partition { side, .. } | Action::Filter { from: side, .. } => {
             side.named().contains(&id)
         }
         action => action.target() == Some(Target::Node(id)),
@@ -95,7 +95,7 @@ fn renumber(action: &mut Action, new_ids: &BTreeMap<NodeId, NodeId>) -> bool {
             Side::Bridge(id) => renumber_one(id),
             Side::Leader | Side::LeaderMinority | Side::Ring | Side::AnyBridge => true,
         },
-        Action::Lose { from, to, .. } => {
+        Action::Filter { from, to, .. } => {
             let mut makes_sense = true;
             for side in std::iter::once(from).chain(to) {
                 if let Side::Nodes(nodes) = side {

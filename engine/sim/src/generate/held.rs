@@ -34,8 +34,14 @@ pub(super) fn held_across_terms(it: &mut DenseStriker, plan: &mut Plan, mut at_m
     it.wait(at_ms, target, Milestone::Commits);
 
     let (all, append) = (it.everybody(), MessageKind::APPEND);
-    let unsent = filter(it, at_ms, side.clone(), None, append);
-    let lagging = filter(it, at_ms, all, Some(Side::Nodes(vec![behind])), append);
+    let unsent = filter(it, at_ms, side.clone(), None, (append, Handling::Lose));
+    let lagging = filter(
+        it,
+        at_ms,
+        all,
+        Some(Side::Nodes(vec![behind])),
+        (append, Handling::Lose),
+    );
     at_ms += it.timeouts(0, 1);
     let holds = Vec::from_iter((0..it.rng().between(1, 2)).map(|_| {
         let last = *it
@@ -77,10 +83,10 @@ pub(super) fn held_across_terms(it: &mut DenseStriker, plan: &mut Plan, mut at_m
 /// Holds the leader's reads, or one kind of its messages, or copies of any, in either direction.
 fn hold(it: &mut DenseStriker, at_ms: u64, leader: &Side) -> Begun {
     let kind = match it.rng().below(4) {
-        0 => (*it.generator.rng.pick(&it.messages)).handled(Handling::Hold),
-        1 => MessageKind::ANY.handled(Handling::HoldCopies),
+        0 => (*it.generator.rng.pick(&it.messages), Handling::Hold),
+        1 => (MessageKind::ANY, Handling::HoldCopies),
         _ => {
-            let kind = MessageKind::READ.handled(Handling::Hold);
+            let kind = (MessageKind::READ, Handling::Hold);
             return filter(it, at_ms, leader.clone(), None, kind);
         }
     };
@@ -97,12 +103,13 @@ fn filter(
     at_ms: u64,
     from: Side,
     to: Option<Side>,
-    kind: MessageKind,
+    (kind, handling): (MessageKind, Handling),
 ) -> Begun {
-    it.begin(at_ms, |for_ms| Action::Lose {
+    it.begin(at_ms, |for_ms| Action::Filter {
         from,
         to,
         kind,
+        handling,
         for_ms,
     })
 }

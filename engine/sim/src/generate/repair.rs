@@ -167,8 +167,18 @@ impl Ordeal {
     fn lose_messages(
         &mut self,
         at_ms: u64,
-        (from, to): (&[NodeId], &[NodeId]),
+        links: (&[NodeId], &[NodeId]),
         kind: MessageKind,
+        for_ms: u64,
+    ) {
+        self.filter_messages(at_ms, links, (kind, Handling::Lose), for_ms);
+    }
+
+    fn filter_messages(
+        &mut self,
+        at_ms: u64,
+        (from, to): (&[NodeId], &[NodeId]),
+        (kind, handling): (MessageKind, Handling),
         for_ms: u64,
     ) {
         let side =
@@ -177,10 +187,11 @@ impl Ordeal {
             let (from, to) = (side(from), Some(side(to)));
             self.generator.push(
                 at_ms,
-                Action::Lose {
+                Action::Filter {
                     from,
                     to,
                     kind,
+                    handling,
                     for_ms,
                 },
             );
@@ -355,8 +366,9 @@ impl Ordeal {
         let late_ms = returns_ms + self.rng().between(1, timeout_ms / 4);
         let deposed_ms = returns_ms + timeout_ms;
 
-        let (any, refusal) = (MessageKind::ANY, MessageKind::new("heartbeat-reply"));
-        let held = MessageKind::new("append-accepted").handled(Handling::Hold);
+        let any = (MessageKind::ANY, Handling::Lose);
+        let refusal = (MessageKind::new("heartbeat-reply"), Handling::Lose);
+        let held = (MessageKind::new("append-accepted"), Handling::Hold);
         for (from_ms, until_ms, links, kind) in [
             (cut_ms, meets_ms, (&old[..], &others[1..]), any),
             (cut_ms, harmed_ms, (victim, old), any),
@@ -365,7 +377,7 @@ impl Ordeal {
             (harmed_ms, parts_ms, (rest, victim), any),
             (parts_ms, deposed_ms, (&others[..2], old), refusal),
         ] {
-            self.lose_messages(from_ms, links, kind, until_ms - from_ms);
+            self.filter_messages(from_ms, links, kind, until_ms - from_ms);
         }
         let (paused_ms, side) = (cut_ms + timeout_ms / 4, Side::Nodes(follower.to_vec()));
         (self.generator).cut_off(paused_ms, side, false, parts_ms - paused_ms);

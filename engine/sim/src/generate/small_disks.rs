@@ -7,7 +7,7 @@ use afterimage_sim::generate::kind::Kind;
 use afterimage_sim::generate::ratio;
 use afterimage_sim::plan::words::HOUR_MS;
 use afterimage_sim::plan::{
-    Action, MessageKind, Milestone, NodeSetup, Plan, Side, Target, Workload, timeout_us,
+    Action, Handling, MessageKind, Milestone, NodeSetup, Plan, Side, Target, Workload, timeout_us,
 };
 use afterimage_sim::rng::Ratio;
 
@@ -133,10 +133,11 @@ pub(super) fn depose_leaders(
         let rng = &mut generator.rng;
         let kind = *rng.pick(&[MessageKind::APPEND, MessageKind::new("append-accepted")]);
         let mut timeouts = |least, most| rng.between(least * timeout_ms, most * timeout_ms);
-        let lost = Action::Lose {
+        let lost = Action::Filter {
             from: Side::Nodes((1..=generator.nodes).map(NodeId).collect()),
             to: None,
             kind,
+            handling: Handling::Lose,
             for_ms: timeouts(5, 11),
         };
         let (leads_ms, away_ms, gap_ms) = (timeouts(0, 2), timeouts(2, 5), timeouts(0, 3));

@@ -60,7 +60,7 @@ impl<M: Members> World<M> {
             return;
         };
         let held_us = Some(delay_us + hold.until_us.saturating_sub(self.now_us));
-        match hold.kind.1 {
+        match hold.handling {
             Handling::HoldCopies if !may_duplicate => return,
             Handling::HoldCopies => fate.duplicate_us = held_us,
             _ => (fate.delay_us, fate.duplicate_us) = (held_us, None),
@@ -90,10 +90,10 @@ impl<M: Members> World<M> {
 
     /// For how long a step holds a copy of each kind of message on a link to this member.
     pub(crate) fn copies_held_for(&self, to: NodeId) -> Option<u64> {
-        let copies_all = MessageKind::ANY.handled(Handling::HoldCopies);
+        let copies_all = (MessageKind::ANY, Handling::HoldCopies);
         let holds = self.net.holds().map(|(_, hold)| hold);
         let reaches = |hold: &Filter| hold.links.iter().any(|link| link.1 == to);
-        let holds = holds.filter(|hold| hold.kind == copies_all && reaches(hold));
+        let holds = holds.filter(|hold| (hold.kind, hold.handling) == copies_all && reaches(hold));
         holds
             .map(|it| it.until_us.saturating_sub(self.now_us))
             .max()

@@ -11,7 +11,7 @@ use afterimage_host::NodeId;
 
 use super::healing::speed_up_disk;
 use super::holds::release;
-use super::partitions::{lose, partition};
+use super::partitions::{filter_messages, partition};
 use super::power_cuts::crash;
 use super::schedule::give_up_waiting;
 use super::{Duty, Members, SimEvent, World, end_process};
@@ -64,12 +64,13 @@ pub(super) fn begin_step(members: &mut impl Members, step_index: usize) {
             }
             note
         }
-        Action::Lose {
+        Action::Filter {
             from,
             to,
             kind,
+            handling,
             for_ms,
-        } => lose(members, step_index, from, to, kind, for_ms),
+        } => filter_messages(members, step_index, from, to, kind, handling, for_ms),
         Action::Mend { step } => mend(members, step),
         Action::Await { target, .. } => {
             let node = resolve_target(members, step_index, target);
@@ -153,7 +154,7 @@ fn apply_to_node(
         | Action::Upgrade { .. } => unreachable!("the members take or skip this step"),
         Action::Partition { .. }
         | Action::CrashOnAck { .. }
-        | Action::Lose { .. }
+        | Action::Filter { .. }
         | Action::Mend { .. }
         | Action::Await { .. }
         | Action::Heal

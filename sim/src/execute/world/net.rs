@@ -45,6 +45,7 @@ struct Cut {
 #[derive(Debug, Clone)]
 pub struct Filter {
     pub kind: MessageKind,
+    pub handling: Handling,
     pub naming: Naming,
     pub links: BTreeSet<Link>,
     pub until_us: u64,
@@ -56,7 +57,7 @@ impl Filter {
     }
 
     pub(crate) fn holds_reads_of(&self, node: NodeId) -> bool {
-        self.kind == MessageKind::READ.handled(Handling::Hold)
+        (self.kind, self.handling) == (MessageKind::READ, Handling::Hold)
             && self.links.iter().any(|(from, _)| *from == node)
     }
 }
@@ -137,7 +138,7 @@ impl SimNet {
     /// The `hold` steps in force, with their ids.
     pub fn holds(&self) -> impl Iterator<Item = (u32, &Filter)> {
         let filters = self.filters.iter().map(|(id, filter)| (*id, filter));
-        filters.filter(|(_, filter)| filter.kind.is_held())
+        filters.filter(|(_, filter)| filter.handling.holds())
     }
 
     /// Undoes what a step did to links. Returns whether there was anything to undo.
@@ -156,7 +157,7 @@ impl SimNet {
     pub(crate) fn losing_steps(&self, link: Link, kind: &str) -> impl Iterator<Item = u32> {
         let filters = self.filters.iter();
         filters
-            .filter(move |(_, filter)| !filter.kind.is_held() && filter.catches(link, kind))
+            .filter(move |(_, filter)| !filter.handling.holds() && filter.catches(link, kind))
             .map(|(id, _)| *id)
     }
 

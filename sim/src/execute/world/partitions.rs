@@ -75,12 +75,13 @@ fn isolate(
     Some((links, Done(format!("{}: cut off", names(&nodes)))))
 }
 
-pub(super) fn lose(
+pub(super) fn filter_messages(
     members: &mut impl Members,
     step_index: usize,
     from: Side,
     to: Option<Side>,
     kind: MessageKind,
+    handling: Handling,
     for_ms: u64,
 ) -> StepNote {
     let senders = resolve_side(members, from);
@@ -92,7 +93,7 @@ pub(super) fn lose(
         return Skipped("no leader now".to_owned());
     };
     let world = members.world_mut();
-    if let Action::Lose { from, to, .. } = &mut world.plan.steps[step_index].action {
+    if let Action::Filter { from, to, .. } = &mut world.plan.steps[step_index].action {
         *from = Side::Nodes(senders.clone());
         *to = to.take().map(|_| Side::Nodes(receivers.clone()));
     }
@@ -102,18 +103,19 @@ pub(super) fn lose(
     let step_id = world.plan.steps[step_index].id;
     let filter = Filter {
         kind,
+        handling,
         naming: world.traits.naming,
         links: links.collect(),
         until_us: world.now_us + for_ms * 1000,
     };
-    if kind.1 == Handling::Hold {
+    if handling == Handling::Hold {
         hold_in_flight(members, step_id, &filter);
     }
     let world = members.world_mut();
     world.net.filter(step_id, filter);
     world.follow_up_in(for_ms, Followup::Mend { step_id });
-    if kind.is_held() {
-        let copies = if kind.1 == Handling::HoldCopies {
+    if handling.holds() {
+        let copies = if handling == Handling::HoldCopies {
             "a copy of "
         } else {
             ""

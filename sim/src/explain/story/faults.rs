@@ -55,7 +55,7 @@ pub(super) fn has_missed(run: &History, step: &Executed) -> bool {
         step.action,
         Action::Crash { .. }
             | Action::Partition { .. }
-            | Action::Lose { .. }
+            | Action::Filter { .. }
             | Action::Slow { .. }
             | Action::Pause { .. }
             | Action::Evict { .. }

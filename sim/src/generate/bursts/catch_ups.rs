@@ -65,10 +65,11 @@ impl Script {
     fn answer_late(&mut self, node: Target, side: Side) {
         for _ in 0..self.rng.between(3, 8) {
             self.wait_for_node(node, sends("data"), 1, PATIENCE_MS);
-            self.push(Action::Lose {
+            self.push(Action::Filter {
                 from: side.clone(),
                 to: None,
-                kind: MessageKind::ANY.handled(Handling::Hold),
+                kind: MessageKind::ANY,
+                handling: Handling::Hold,
                 for_ms: PATIENCE_MS,
             });
             let (step, writes) = (self.last_id, self.rng.between(16, 48));

@@ -24,10 +24,11 @@ impl Script {
                     Side::Nodes(self.some_nodes(u32::MAX)),
                     self.spread(100, 400),
                 );
-                self.push(Action::Lose {
+                self.push(Action::Filter {
                     from,
                     to: Some(side.clone()),
-                    kind: MessageKind::ANY.handled(Handling::Hold),
+                    kind: MessageKind::ANY,
+                    handling: Handling::Hold,
                     for_ms: held_ms + 1,
                 });
                 self.at_ms += held_ms;

@@ -143,10 +143,11 @@ impl Script {
             Side::Nodes(self.some_nodes(u32::MAX)),
             self.rng.between(16, 72),
         );
-        self.disturb_network(|for_ms| Action::Lose {
+        self.disturb_network(|for_ms| Action::Filter {
             from,
             to: None,
-            kind: MessageKind::ANY.handled(Handling::Hold),
+            kind: MessageKind::ANY,
+            handling: Handling::Hold,
             for_ms,
         });
         self.wait_for(sends("data"), nth, OUTAGE_MS_MAX / 2);

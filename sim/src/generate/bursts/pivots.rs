@@ -99,10 +99,11 @@ impl Script {
             nodes.sort_unstable();
             Side::Nodes(nodes)
         };
-        self.push(Action::Lose {
+        self.push(Action::Filter {
             from: side(from),
             to: Some(side(to)),
-            kind: MessageKind::ANY.handled(handling),
+            kind: MessageKind::ANY,
+            handling,
             for_ms,
         });
         self.last_id

@@ -72,7 +72,7 @@ fn adapt(step: &mut Step, timeout_ms: u64, members: u32) {
         Action::Kill { down_ms: ms, .. }
         | Action::Crash { down_ms: ms, .. }
         | Action::Partition { for_ms: ms, .. }
-        | Action::Lose { for_ms: ms, .. }
+        | Action::Filter { for_ms: ms, .. }
         | Action::Pause { for_ms: ms, .. }
         | Action::Full { for_ms: ms, .. } => scale(ms),
         _ => {}

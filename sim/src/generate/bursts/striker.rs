@@ -104,11 +104,12 @@ impl Striker for Script {
             3 => (other, Some(side)),
             _ => (all, None),
         };
-        let kind = MessageKind::ANY.handled(handling);
-        self.disturb_network(|for_ms| Action::Lose {
+
+        self.disturb_network(|for_ms| Action::Filter {
             from,
             to,
-            kind,
+            kind: MessageKind::ANY,
+            handling,
             for_ms,
         });
     }

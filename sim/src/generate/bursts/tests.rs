@@ -18,7 +18,7 @@ fn a_pivot_talks_to_one_side_at_a_time_and_ends_with_all_links() {
         let mut majorities = Vec::new();
         for step in &script.steps {
             match &step.action {
-                Action::Lose {
+                Action::Filter {
                     from: Side::Nodes(from),
                     to: Some(Side::Nodes(to)),
                     ..
@@ -56,12 +56,15 @@ fn a_pivots_messages_are_held_even_if_every_wait_of_the_burst_times_out() {
             let now_ms = step.at_ms + waited_ms;
             match step.action {
                 Action::Await { within_ms, .. } => waited_ms += within_ms,
-                Action::Lose { kind, for_ms, .. }
-                    if kind == MessageKind::ANY.handled(Handling::Hold) =>
-                {
+                Action::Filter {
+                    kind: MessageKind::ANY,
+                    handling: Handling::Hold,
+                    for_ms,
+                    ..
+                } => {
                     held.insert(step.id, (now_ms, for_ms));
                 }
-                Action::Lose { for_ms, .. } => assert!(for_ms <= OUTAGE_MS_MAX),
+                Action::Filter { for_ms, .. } => assert!(for_ms <= OUTAGE_MS_MAX),
                 Action::Mend { step } if let Some((since_ms, for_ms)) = held.get(&step) => {
                     assert!(now_ms < since_ms + for_ms, "seed {seed}, s{step}");
                     outlasting += u32::from(now_ms > since_ms + OUTAGE_MS_MAX);

@@ -3,6 +3,7 @@
 
 use afterimage_host::{NodeId, Phase};
 
+use super::Handling;
 use super::loss::Loss;
 use super::milestone::{MessageKind, Milestone};
 use super::store_op::StoreOp;
@@ -106,14 +107,13 @@ pub enum Action {
         factor: u64,
         for_ms: u64,
     },
-    /// Messages of one kind from `from` (to `to`, or to any member) are lost. Messages in flight
-    /// still arrive.
-    ///
-    /// It also stands for `hold`: see [`Action::name`].
-    Lose {
+    /// Messages of one kind from `from` (to `to`, or to any member) are lost or held: the steps `lose`
+    /// and `hold`. No message in flight is lost.
+    Filter {
         from: Side,
         to: Option<Side>,
         kind: MessageKind,
+        handling: Handling,
         for_ms: u64,
     },
     /// Ends the partition, message loss or disk fault that the step with this ID began.
@@ -187,9 +187,9 @@ impl Action {
             | Action::Await { .. }
             | Action::Heal
             | Action::Store(_) => return Vec::new(),
-            Action::Lose { kind, .. } if kind.is_held() => NET_HOLD,
+            Action::Filter { handling, .. } if handling.holds() => NET_HOLD,
             // Counted together with the messages that the network loses at random.
-            Action::Lose { .. } => "net-loss",
+            Action::Filter { .. } => "net-loss",
             Action::Crash { .. } | Action::CrashOnAck { .. } => "power-cut",
             Action::KillAfter { .. } => "kill",
             Action::Full { .. } => "disk-full",
@@ -215,7 +215,7 @@ impl Action {
     fn sides_mut(&mut self) -> impl Iterator<Item = &mut Side> {
         let sides = match self {
             Action::Partition { side, .. } => [Some(side), None],
-            Action::Lose { from, to, .. } => [Some(from), to.as_mut()],
+            Action::Filter { from, to, .. } => [Some(from), to.as_mut()],
             _ => [None, None],
         };
         sides.into_iter().flatten()
@@ -285,7 +285,7 @@ impl Action {
             | Action::LoseDisk { target } => Some(target),
             Action::Partition { .. }
             | Action::CrashOnAck { .. }
-            | Action::Lose { .. }
+            | Action::Filter { .. }
             | Action::Mend { .. }
             | Action::Heal
             | Action::Store(_) => None,

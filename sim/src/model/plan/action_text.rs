@@ -37,8 +37,8 @@ impl Action {
             Action::Full { .. } => "full",
             Action::Evict { .. } => "evict",
             Action::Slow { .. } => "slow",
-            Action::Lose { kind, .. } if kind.is_held() => "hold",
-            Action::Lose { .. } => "lose",
+            Action::Filter { handling, .. } if handling.holds() => "hold",
+            Action::Filter { .. } => "lose",
             Action::Mend { .. } => "mend",
             Action::Await { .. } => "await",
             Action::Heal => "heal",
@@ -75,12 +75,14 @@ impl Action {
         };
         match self {
             Action::Partition { side, .. } => must_exist("side", side.print(), side.named()),
-            Action::Lose { from, to, .. } => std::iter::once(from).chain(to).try_for_each(|side| {
-                if matches!(side, Side::Ring | Side::Bridge(_) | Side::AnyBridge) {
-                    return Err(Problem::invalid("side", &side.print(), "a set of members"));
-                }
-                must_exist("side", side.print(), side.named())
-            }),
+            Action::Filter { from, to, .. } => {
+                std::iter::once(from).chain(to).try_for_each(|side| {
+                    if matches!(side, Side::Ring | Side::Bridge(_) | Side::AnyBridge) {
+                        return Err(Problem::invalid("side", &side.print(), "a set of members"));
+                    }
+                    must_exist("side", side.print(), side.named())
+                })
+            }
             Action::Store(StoreOp::Append { entries, .. }) => check_entries(entries),
             _ => match self.target() {
                 Some(Target::Node(id)) => must_exist("target", id.print(), &[id]),
@@ -140,16 +142,18 @@ pub fn cluster_actions() -> Vec<Action> {
         },
         damage(DamageKind::Rot),
         damage(DamageKind::Unreadable),
-        Action::Lose {
+        Action::Filter {
             from: Side::Leader,
             to: None,
             kind: MessageKind::APPEND,
+            handling: Handling::Lose,
             for_ms: HOUR_MS,
         },
-        Action::Lose {
+        Action::Filter {
             from: Side::Leader,
             to: None,
-            kind: MessageKind::ANY.handled(Handling::Hold),
+            kind: MessageKind::ANY,
+            handling: Handling::Hold,
             for_ms: 1000,
         },
         Action::Mend { step: 0 },
@@ -325,15 +329,17 @@ impl Line for Action {
                 v.number("factor", factor, 1..=1_000_000);
                 v.number("for", for_ms, 0..=HOUR_MS);
             }
-            Action::Lose {
+            Action::Filter {
                 from,
                 to,
                 kind,
+                handling,
                 for_ms,
             } => {
                 v.word("side", from);
                 v.option("to", to);
-                kind.visit(v);
+                visit_handling(v, handling);
+                v.key("kind", kind);
                 v.number("for", for_ms, 0..=HOUR_MS);
             }
             Action::Mend { step } => v.word("step", step),
@@ -367,22 +373,17 @@ impl Line for Action {
     }
 }
 
-/// The keys of `lose` and `hold` that say which messages they take, and how.
-impl Line for MessageKind {
-    fn visit(&mut self, v: &mut impl Visit) {
-        let mut handling = self.1;
-        if self.is_held() {
-            let mut copies = handling == Handling::HoldCopies;
-            v.flag("copies", &mut copies);
-            handling = if copies {
-                Handling::HoldCopies
-            } else {
-                Handling::Hold
-            };
+/// Only `hold` has the flag `copies`, and `lose` must name its kind.
+fn visit_handling(v: &mut impl Visit, handling: &mut Handling) {
+    if handling.holds() {
+        let mut copies = *handling == Handling::HoldCopies;
+        v.flag("copies", &mut copies);
+        *handling = if copies {
+            Handling::HoldCopies
         } else {
-            v.require("kind");
-        }
-        v.key("kind", self);
-        *self = self.handled(handling);
+            Handling::Hold
+        };
+    } else {
+        v.require("kind");
     }
 }

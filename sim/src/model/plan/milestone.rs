@@ -82,7 +82,7 @@ const NAME_BYTES_MAX: usize = 64;
 
 /// A kind of message, by its name in traces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct MessageKind(&'static str, pub(crate) Handling);
+pub struct MessageKind(&'static str);
 
 /// What a step does with the messages of its kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,6 +92,12 @@ pub enum Handling {
     Hold,
     /// They arrive as usual, and a copy of each when the step ends.
     HoldCopies,
+}
+
+impl Handling {
+    pub(crate) fn holds(self) -> bool {
+        self != Handling::Lose
+    }
 }
 
 /// How the kinds of a run are named.
@@ -113,20 +119,12 @@ impl MessageKind {
     pub const ANY: MessageKind = MessageKind::new("*");
 
     pub const fn new(name: &'static str) -> Self {
-        MessageKind(name, Handling::Lose)
+        MessageKind(name)
     }
 
     /// `None` if a plan's text can't have this name.
     pub fn named(name: &str) -> Option<Self> {
         Self::read(name).ok()
-    }
-
-    pub fn handled(self, handling: Handling) -> Self {
-        MessageKind(self.0, handling)
-    }
-
-    pub(crate) fn is_held(self) -> bool {
-        self.1 != Handling::Lose
     }
 
     /// Whether a message with this name is of this kind.
