@@ -38,16 +38,16 @@ pub use explain::telling_time;
 pub use file::ClusterFile;
 pub use known::{KnownText, Ruling, Signature, Triage, kind_of, signature_groups, triage};
 pub use model::{
-    CoreFile, FaultClass, Focus, Gap, GapClass, GapKind, GapState, Halt, Harm, ImageOptions,
-    NodeFiles, ProgramFacts, ProgramFinding, ProgramOutcome, Start, TellingTime, millis,
+    CoreFile, Fault, Focus, Gap, GapClass, GapKind, GapState, Halt, Harm, ImageOptions, NodeFiles,
+    ProgramFacts, ProgramFinding, ProgramOutcome, Start, TellingTime, millis,
 };
 pub use subject::{Cluster, ProgramRunner};
 
 #[doc(hidden)]
 pub mod __private {
     pub use crate::{
-        Cluster, ClusterFile, ComposeOptions, Converted, CoreFile, FaultClass, Focus, Gap,
-        GapClass, GapKind, GapState, Halt, Harm, ImageOptions, KnownText, NodeFiles, ProgramFacts,
+        Cluster, ClusterFile, ComposeOptions, Converted, CoreFile, Fault, Focus, Gap, GapClass,
+        GapKind, GapState, Halt, Harm, ImageOptions, KnownText, NodeFiles, ProgramFacts,
         ProgramFinding, ProgramOutcome, ProgramRunner, Ruling, Signature, Start, TellingTime,
         Triage, convert_compose, kind_of, millis, signature_groups, telling_time, triage,
     };

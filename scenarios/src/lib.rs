@@ -72,7 +72,6 @@ pub fn main_of<M: Member>() -> ExitCode {
 /// on standard error; 3 if nothing was found but too little was proven, for example because no
 /// fault took effect or a run was nondeterministic; 130 after Ctrl-C, and 143 after SIGTERM.
 pub fn main() -> ExitCode {
-    afterimage_sim::run::IS_KNOWN.get_or_init(|| subject::is_known);
     let args: Vec<_> = std::env::args_os().collect();
     let parsed = cli::parse(args.clone());
     earlier_reports::withdraw(&args, &parsed);

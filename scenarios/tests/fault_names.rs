@@ -1,6 +1,6 @@
 //! A fault has one name in plans, cluster files and `--faults`, and is stored under its older name.
 
-use afterimage_cluster::__private::FaultClass;
+use afterimage_cluster::__private::Fault;
 use afterimage_recorder::Faults;
 use afterimage_sim::plan::{FAULT_NAMES, Plan};
 use serde_json::json;
@@ -44,9 +44,9 @@ fn a_stores_plan_takes_the_names_of_its_faults() {
 
 #[test]
 fn each_fault_of_a_cluster_file_has_one_of_the_names() {
-    let class = |name: &str| serde_json::from_value::<FaultClass>(json!(name)).expect(name);
+    let class = |name: &str| serde_json::from_value::<Fault>(json!(name)).expect(name);
     let named = FAULT_NAMES.map(|fault| class(fault.name));
-    assert!(FaultClass::ALL.iter().all(|class| named.contains(class)));
+    assert!(Fault::ALL.iter().all(|class| named.contains(class)));
     assert_eq!(class("clock"), class("clock-jump"));
 }
 

@@ -21,11 +21,6 @@ pub mod search;
 
 pub mod campaign;
 
-#[doc(hidden)]
-pub mod runner {
-    pub use crate::explain::page;
-}
-
 #[cfg(unix)]
 pub use afterimage_disk::std_fs;
 pub use afterimage_disk::{disk, fs, rng};
@@ -35,19 +30,7 @@ pub use afterimage_history as linear;
 pub use self::campaign::{Campaign, Campaigned, Failure};
 pub use self::generate::Fault;
 pub use self::model::member::{Input, Member, Out, Start};
-pub mod run {
-    /// Set by the command line, which knows its scenarios.
-    #[doc(hidden)]
-    pub static IS_KNOWN: std::sync::OnceLock<fn(&str) -> bool> = std::sync::OnceLock::new();
-
-    #[doc(hidden)]
-    pub fn is_known(scenario: &str) -> bool {
-        IS_KNOWN.get().is_none_or(|is_known| is_known(scenario))
-    }
-
-    pub use crate::model::run::*;
-}
 pub use self::model::{
-    fault_model, kv, member, mutants, plan, protocol, report, trace, user_files, verdict,
+    fault_model, kv, member, mutants, plan, protocol, report, run, trace, user_files, verdict,
     walkthrough,
 };

@@ -8,7 +8,7 @@ use afterimage_host::NodeId;
 
 use super::{VariableSources, VariableValues};
 use crate::known::KnownText;
-use crate::model::{AdapterSetup, FaultClass, GuestRole, Runbook, index_of};
+use crate::model::{AdapterSetup, Fault, GuestRole, Runbook, index_of};
 
 #[derive(Debug)]
 pub struct ClusterFile {
@@ -17,7 +17,7 @@ pub struct ClusterFile {
     /// Present if the clients are adapters.
     pub adapters: Option<AdapterSetup>,
     /// What generated plans may do.
-    pub faults: Vec<FaultClass>,
+    pub faults: Vec<Fault>,
     /// A generated plan draws no more faults that restart nodes once it has this many.
     pub restart_limit: Option<u32>,
     /// In one run, only a minority of the nodes ever loses power.

@@ -27,7 +27,7 @@ use self::runbook::{RawAction, RunbookReader};
 pub use self::variables::{VariableSources, VariableValues, replace_addresses, split_words};
 use self::workload::RawWorkload;
 use crate::known::KnownText;
-use crate::model::{AdapterSetup, FaultClass, GuestRole};
+use crate::model::{AdapterSetup, Fault, GuestRole};
 
 const VERSION: i64 = 1;
 pub const NODES_MAX: usize = 7;
@@ -61,7 +61,7 @@ struct RawFile {
     _version: i64,
     model: Option<Spanned<String>>,
     isolation: Option<Spanned<String>>,
-    faults: Option<Spanned<Vec<FaultClass>>>,
+    faults: Option<Spanned<Vec<Fault>>>,
     start_limit: Option<Spanned<String>>,
     recovery_limit: Option<Spanned<String>>,
     available_within: Option<Spanned<String>>,
@@ -179,7 +179,7 @@ fn read(text: &str, variables: &VariableValues) -> Result<ClusterFile, Mistake> 
     let mut placed = place(&raw, &nodes, &clients)?;
     let targets = placed.iter().filter(|it| it.role.is_node()).count() as u32;
     let faults = match &raw.faults {
-        None => FaultClass::ALL.into(),
+        None => Fault::ALL.into(),
         Some(list) if list.get_ref().is_empty() => Vec::new(),
         Some(list) if list.get_ref().iter().any(|it| it.fits(targets)) => list.get_ref().clone(),
         Some(list) => {

@@ -10,7 +10,7 @@ use toml::{Spanned, Value};
 
 use super::program::{FileContext, Placed, RawCommand, RawProgram, Word};
 use super::{MachineCommand, Mistake, limit_ms, mistake};
-use crate::model::{ActionStep, ActionTarget, FaultClass, GuestRole, Runbook, RunbookAction};
+use crate::model::{ActionStep, ActionTarget, Fault, GuestRole, Runbook, RunbookAction};
 
 const TIMEOUT_MS: u64 = 20_000;
 const ACTIONS_MAX: usize = 32;
@@ -242,8 +242,8 @@ fn why_misplaced(
 }
 
 /// A fault that is only there on request must not be left out in silence.
-pub fn check_damage(faults: &Spanned<Vec<FaultClass>>, founders: usize) -> Result<(), Mistake> {
-    let is_unfit = |class: &FaultClass| class.is_damage() && !class.fits(founders as u32);
+pub fn check_damage(faults: &Spanned<Vec<Fault>>, founders: usize) -> Result<(), Mistake> {
+    let is_unfit = |class: &Fault| class.is_damage() && !class.fits(founders as u32);
     if faults.get_ref().iter().any(is_unfit) {
         let why =
             "`wipe` and `bit-flip` damage a minority, so they need three nodes besides spares";

@@ -4,7 +4,7 @@ use afterimage_sim::generate::script::JUMP_MS_MAX;
 use afterimage_sim::plan::{Action, Target};
 
 use super::episodes::Episodes;
-use crate::model::FaultClass;
+use crate::model::Fault;
 
 impl Episodes {
     /// A wrong clock does most harm to the lease of a leader that is cut off.
@@ -15,7 +15,7 @@ impl Episodes {
             by_ms,
             back,
         });
-        if self.may(FaultClass::Partition) && self.one_in(2) {
+        if self.may(Fault::Partition) && self.one_in(2) {
             self.isolate_leader()
         } else {
             300
@@ -35,7 +35,7 @@ impl Episodes {
                 back,
             });
         }
-        if !self.may(FaultClass::Kill) {
+        if !self.may(Fault::Kill) {
             return 300;
         }
         let (target, down_ms) = (Target::Leader, self.absence_ms());

@@ -4,7 +4,7 @@ use afterimage_disk::disk::{FailTrigger, FaultKind};
 use afterimage_sim::plan::Action;
 
 use super::episodes::Episodes;
-use crate::model::FaultClass;
+use crate::model::Fault;
 
 impl Episodes {
     pub(super) fn slow_disk(&mut self) -> u64 {
@@ -31,7 +31,7 @@ impl Episodes {
             });
         }
         self.at_ms += self.spread(100, 1500);
-        if self.may(FaultClass::PowerCut) && self.one_in(2) {
+        if self.may(Fault::PowerCut) && self.one_in(2) {
             self.blackout()
         } else {
             300

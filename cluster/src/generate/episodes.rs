@@ -8,7 +8,7 @@ use afterimage_sim::plan::{Action, ExternalSetup, Milestone, Side, Step, Target}
 
 use super::operations::Agenda;
 use crate::file::ClusterFile;
-use crate::model::FaultClass;
+use crate::model::Fault;
 
 /// Adds its steps, and returns for how long their faults last.
 pub(super) type Episode = fn(&mut Episodes) -> u64;
@@ -61,7 +61,7 @@ impl Episodes {
     /// first may be the only node that has a write, so the others often come back without it.
     pub fn cut_after(&mut self, milestone: Milestone, count: u32) -> u64 {
         let (mut patience_ms, first_id) = (1000, self.last_id + 1);
-        if self.may(FaultClass::SlowDisk) && self.one_in(3) {
+        if self.may(Fault::SlowDisk) && self.one_in(3) {
             let followers = (0..self.cluster.nodes() - 1).map(Target::Follower);
             let targets = if followers.len() == 0 || self.one_in(3) {
                 vec![Target::Leader]

@@ -4,7 +4,7 @@ use afterimage_sim::generate::script::{apart, side_of};
 use afterimage_sim::plan::{Action, Handling, MessageKind, Side, Target};
 
 use super::episodes::Episodes;
-use crate::model::FaultClass;
+use crate::model::Fault;
 
 /// What a client with its own workload is taken to wait for an answer.
 const CLIENT_TIMEOUT_MS: u64 = 5000;
@@ -34,13 +34,13 @@ impl Episodes {
         // A leader that hears nobody is the hardest case, because the others still hear it.
         let (deaf, down_ms) = (lose(all, Some(side.clone())), for_ms);
         let mut faults = vec![
-            (FaultClass::Partition, deaf.clone()),
-            (FaultClass::Partition, deaf),
-            (FaultClass::Partition, lose(side.clone(), None)),
-            (FaultClass::Partition, lose(side.clone(), Some(other))),
-            (FaultClass::Partition, apart(side, for_ms)),
-            (FaultClass::Kill, Action::Kill { target, down_ms }),
-            (FaultClass::Pause, Action::Pause { target, for_ms }),
+            (Fault::Partition, deaf.clone()),
+            (Fault::Partition, deaf),
+            (Fault::Partition, lose(side.clone(), None)),
+            (Fault::Partition, lose(side.clone(), Some(other))),
+            (Fault::Partition, apart(side, for_ms)),
+            (Fault::Kill, Action::Kill { target, down_ms }),
+            (Fault::Pause, Action::Pause { target, for_ms }),
         ];
         // Each plan needs this episode, whatever its other episodes leave out.
         let nodes = self.cluster.nodes();

@@ -31,7 +31,7 @@ use self::episodes::Episodes;
 use self::operations::DAMAGE_EPISODES;
 use self::sequence::EPISODES;
 use crate::file::ClusterFile;
-use crate::model::FaultClass;
+use crate::model::Fault;
 
 /// One plan in so many attacks what the first start has left unsynced.
 const UNSYNCED_START_EVERY: u64 = 5;
@@ -88,24 +88,20 @@ pub fn plan_of_seed(cluster: &Arc<ClusterFile>, seed: u64, profile: Profile) -> 
         *script.rng.pick(&allowed),
     ];
     // On a rotating disk, an answer that does not wait for its sync arrives well before the sync ends.
-    if script.one_in(4) != (class == FaultClass::PowerCut) {
+    if script.one_in(4) != (class == Fault::PowerCut) {
         (plan.disk.sync_us_min, plan.disk.sync_us_max) = (4000, 30_000);
     }
     script.hang = Slowdown::draw_hang(seed, plan.disk.sync_us_max);
-    if script.may(FaultClass::Delay) && script.one_in(6) {
+    if script.may(Fault::Messages) && script.one_in(6) {
         (plan.net.reorder, plan.net.reorder_us_max) = (ratio(1, 20), 100_000);
     }
     // Between regions, a request can arrive within a round trip of the nodes.
-    if script.may(FaultClass::Delay) && SimRng::new(seed, "plan/latency").below(4) == 0 {
+    if script.may(Fault::Messages) && SimRng::new(seed, "plan/latency").below(4) == 0 {
         (plan.net.latency_us_min, plan.net.latency_us_max) = (2000, 12_000);
     }
     // Some clusters serve long before their replicas are ready to take over.
-    let is_late = cluster.nodes() > 1
-        && script.one_in(if class == FaultClass::Partition {
-            3
-        } else {
-            10
-        });
+    let is_late =
+        cluster.nodes() > 1 && script.one_in(if class == Fault::Partition { 3 } else { 10 });
     script.at_ms = if is_late {
         script.rng.between(5000, OUTAGE_MS_MAX)
     } else {

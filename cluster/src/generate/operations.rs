@@ -8,14 +8,14 @@ use afterimage_sim::plan::{Action, Loss, Milestone, Target, damage_in};
 
 use super::episodes::{Episode, Episodes};
 use crate::file::ClusterFile;
-use crate::model::FaultClass;
+use crate::model::Fault;
 
 /// They follow the usual episodes, and only a cluster file that names their faults has them.
-pub(super) const DAMAGE_EPISODES: [(FaultClass, Episode); 4] = [
-    (FaultClass::Wipe, Episodes::wipe),
-    (FaultClass::BitFlip, Episodes::flip_bits),
-    (FaultClass::Wipe, Episodes::wipe),
-    (FaultClass::BitFlip, Episodes::flip_bits),
+pub(super) const DAMAGE_EPISODES: [(Fault, Episode); 4] = [
+    (Fault::Wipe, Episodes::wipe),
+    (Fault::BitFlip, Episodes::flip_bits),
+    (Fault::Wipe, Episodes::wipe),
+    (Fault::BitFlip, Episodes::flip_bits),
 ];
 
 /// About how long an action takes if no fault holds it up.
@@ -161,7 +161,7 @@ impl Episodes {
 
     /// Damage matters most if the others need the node before they have repaired it.
     fn rely_on_victim(&mut self, down_ms: u64) -> u64 {
-        if !self.may(FaultClass::Kill) || self.one_in(2) {
+        if !self.may(Fault::Kill) || self.one_in(2) {
             return down_ms + 1000;
         }
         let away_ms = down_ms + self.spread(1000, 6000);

@@ -5,7 +5,7 @@ use afterimage_sim::generate::script::sends;
 use afterimage_sim::plan::{Action, CountFrom, Milestone, Side, Target};
 
 use super::episodes::{Episode, Episodes};
-use crate::model::FaultClass;
+use crate::model::Fault;
 
 impl Episodes {
     pub(super) fn blackout(&mut self) -> u64 {
@@ -59,7 +59,7 @@ impl Episodes {
     /// After a kill, the recovery finds unsynced data in the page cache, and may take it for durable.
     pub(super) fn cut_in_recovery(&mut self) -> u64 {
         let (target, down_ms) = (Target::Node(self.some_nodes(1)[0]), self.absence_ms());
-        if self.may(FaultClass::Kill) && self.one_in(2) {
+        if self.may(Fault::Kill) && self.one_in(2) {
             self.push(Action::Kill { target, down_ms });
         } else {
             self.arm_cut(target, "sync", 2, CrashPoint::Mid, None);
@@ -80,7 +80,7 @@ impl Episodes {
         let nth = self.rng.between(1, 4);
         self.wait_for(sends("data-unsynced"), nth, 3000);
         self.cut_now(Target::Any, 1, Some(Keep::default()));
-        if self.may(FaultClass::Partition) {
+        if self.may(Fault::Partition) {
             let (side, for_ms) = (Side::Nodes(self.some_nodes(1)), self.spread(1000, 6000));
             self.at_ms += self.spread(2, 200);
             return self.partition(side, for_ms, 0);

@@ -5,7 +5,7 @@ use afterimage_sim::generate::script::{IDS_PER_EPISODE, OUTAGE_MS_MAX};
 use afterimage_sim::plan::Action;
 
 use super::episodes::{Episode, Episodes};
-use crate::model::FaultClass;
+use crate::model::Fault;
 
 /// An episode that begins later than this after the first is a burst.
 const SPAN_MS: u64 = 9000;
@@ -14,36 +14,36 @@ const USUAL_EPISODES: u32 = 6;
 
 /// Consecutive seeds take these in turn as their main episode, so a short campaign has each of them. An
 /// episode that is listed several times comes that much more often.
-pub(super) const EPISODES: [(FaultClass, Episode); 24] = [
-    (FaultClass::Kill, Episodes::kill),
-    (FaultClass::PowerCut, Episodes::blackout),
-    (FaultClass::Partition, Episodes::isolate_leader),
-    (FaultClass::PowerCut, Episodes::cut_at_file_operation),
-    (FaultClass::Pause, Episodes::pause),
-    (FaultClass::PowerCut, Episodes::cut_after_send),
-    (FaultClass::IoError, Episodes::fail_operation),
-    (FaultClass::Pause, Episodes::stall),
-    (FaultClass::Partition, Episodes::isolate_leader),
-    (FaultClass::PowerCut, Episodes::blackout),
-    (FaultClass::PowerCut, Episodes::cut_last_copy),
-    (FaultClass::Delay, Episodes::hold),
-    (FaultClass::PowerCut, Episodes::cut_in_recovery),
-    (FaultClass::Kill, Episodes::kill_at_file_operation),
-    (FaultClass::FullDisk, Episodes::fill_disk),
-    (FaultClass::Partition, Episodes::split),
-    (FaultClass::PowerCut, Episodes::cut_at_rename),
-    (FaultClass::Kill, Episodes::kill_last_copy),
-    (FaultClass::Reset, Episodes::reset),
-    (FaultClass::Partition, Episodes::isolate_leader),
-    (FaultClass::PowerCut, Episodes::cut_in_election),
-    (FaultClass::Clock, Episodes::jump),
-    (FaultClass::PowerCut, Episodes::cut_last_copy),
-    (FaultClass::SlowDisk, Episodes::slow_disk),
+pub(super) const EPISODES: [(Fault, Episode); 24] = [
+    (Fault::Kill, Episodes::kill),
+    (Fault::PowerCut, Episodes::blackout),
+    (Fault::Partition, Episodes::isolate_leader),
+    (Fault::PowerCut, Episodes::cut_at_file_operation),
+    (Fault::Pause, Episodes::pause),
+    (Fault::PowerCut, Episodes::cut_after_send),
+    (Fault::IoError, Episodes::fail_operation),
+    (Fault::Pause, Episodes::stall),
+    (Fault::Partition, Episodes::isolate_leader),
+    (Fault::PowerCut, Episodes::blackout),
+    (Fault::PowerCut, Episodes::cut_last_copy),
+    (Fault::Messages, Episodes::hold),
+    (Fault::PowerCut, Episodes::cut_in_recovery),
+    (Fault::Kill, Episodes::kill_at_file_operation),
+    (Fault::FullDisk, Episodes::fill_disk),
+    (Fault::Partition, Episodes::split),
+    (Fault::PowerCut, Episodes::cut_at_rename),
+    (Fault::Kill, Episodes::kill_last_copy),
+    (Fault::Reset, Episodes::reset),
+    (Fault::Partition, Episodes::isolate_leader),
+    (Fault::PowerCut, Episodes::cut_in_election),
+    (Fault::ClockJump, Episodes::jump),
+    (Fault::PowerCut, Episodes::cut_last_copy),
+    (Fault::SlowDisk, Episodes::slow_disk),
 ];
 
 impl Episodes {
     /// The first of `mix` is the main episode.
-    pub(super) fn add_episodes(&mut self, seed: u64, mut mix: Vec<(FaultClass, Episode)>) {
+    pub(super) fn add_episodes(&mut self, seed: u64, mut mix: Vec<(Fault, Episode)>) {
         let (main_class, main) = mix[0];
         let end_ms = self.at_ms + SPAN_MS;
         let lasting_number = (self.cluster.available_within_ms).map(|_| *self.rng.pick(&[2, 4]));
@@ -55,14 +55,14 @@ impl Episodes {
                 }
                 // A known failure after one kind of fault must leave other plans that can pass.
                 let mut rng = SimRng::new(seed, "plan/classes");
-                let kept = [main_class, FaultClass::Partition];
+                let kept = [main_class, Fault::Partition];
                 (self.classes).retain(|class| kept.contains(class) || rng.below(3) != 0);
                 self.restart_limit = self.cluster.restart_limit;
             }
             mix.retain(|(class, _)| self.may(*class));
             // Each episode has its own, so that the shrinker can remove the others.
             let may_cut_all =
-                self.classes.contains(&FaultClass::PowerCut) && !self.cluster.cuts_only_minority;
+                self.classes.contains(&Fault::PowerCut) && !self.cluster.cuts_only_minority;
             if number > 1 && may_cut_all {
                 self.push(Action::CrashOnAck {
                     down_ms: OUTAGE_MS_MAX,
@@ -75,7 +75,7 @@ impl Episodes {
                 _ if self.at_ms < end_ms && !mix.is_empty() && self.one_in(3) => {
                     self.rng.pick(&mix).1
                 }
-                _ if number == USUAL_EPISODES && self.may(FaultClass::Clock) && self.one_in(4) => {
+                _ if number == USUAL_EPISODES && self.may(Fault::ClockJump) && self.one_in(4) => {
                     Episodes::jump_together
                 }
                 _ => |it: &mut Episodes| it.burst(),

@@ -10,7 +10,7 @@ use afterimage_sim::generate::script::{IDS_PER_EPISODE, OUTAGE_MS_MAX, apart, se
 use afterimage_sim::plan::{Action, Handling, MessageKind, Milestone, Side, Target};
 
 use super::episodes::Episodes;
-use crate::model::FaultClass;
+use crate::model::Fault;
 
 /// More than the places that a request passes in most programs.
 const PLACES: u64 = 8192;
@@ -35,8 +35,8 @@ pub(super) struct Series {
 impl Episodes {
     /// Each kind that the cluster allows gets one seed in eight.
     pub fn draw_series(&self, seed: u64) -> Option<Series> {
-        let can_split = self.cluster.nodes() > 2 && self.may(FaultClass::Partition);
-        let may_pause = self.may(FaultClass::Pause);
+        let can_split = self.cluster.nodes() > 2 && self.may(Fault::Partition);
+        let may_pause = self.may(Fault::Pause);
         let series = |trial| {
             Some(Series {
                 trial,
@@ -50,7 +50,7 @@ impl Episodes {
                 density: 3,
                 cpus: RACE_CPUS,
             }),
-            2 if can_split && may_pause && self.may(FaultClass::Kill) => {
+            2 if can_split && may_pause && self.may(Fault::Kill) => {
                 series(Episodes::stage_election)
             }
             3 if self.cluster.concurrency() > 1 => series(Episodes::flood),
@@ -98,7 +98,7 @@ impl Episodes {
     }
 
     fn block_kind(&mut self, from: Side, to: Option<Side>, kind: MessageKind) -> u32 {
-        let handling = if self.may(FaultClass::Delay) {
+        let handling = if self.may(Fault::Messages) {
             Handling::Hold
         } else {
             Handling::Lose
@@ -113,7 +113,7 @@ impl Episodes {
     }
 
     fn may_block(&self) -> bool {
-        self.may(FaultClass::Delay) || self.may(FaultClass::Partition)
+        self.may(Fault::Messages) || self.may(Fault::Partition)
     }
 
     /// Makes the leader the target `any` of the next steps, even if the guess of the leader changes.
@@ -180,12 +180,12 @@ impl Episodes {
         let count = self.rng.between(most.div_ceil(2), most);
         let target = Target::Any;
         self.pin_leader();
-        if self.cluster.nodes() > 2 && self.may(FaultClass::Partition) && !self.one_in(4) {
+        if self.cluster.nodes() > 2 && self.may(Fault::Partition) && !self.one_in(4) {
             let partition = self.begin(apart(side_of(target), LASTING_MS));
             self.push(Action::Flood { target, count });
             // Its successor may compact the log meanwhile. A restart discards the messages that wait for the node.
             self.at_ms += self.spread(2000, 8000);
-            if self.may(FaultClass::Kill) && !self.one_in(4) {
+            if self.may(Fault::Kill) && !self.one_in(4) {
                 let down_ms = self.spread(500, 2000);
                 self.push(Action::Kill { target, down_ms });
             }
@@ -209,7 +209,7 @@ impl Episodes {
         }
         self.at_ms += self.rng.between(lasts_ms / 2, lasts_ms);
         let mut partition = None;
-        if self.may(FaultClass::Partition) {
+        if self.may(Fault::Partition) {
             partition = Some(self.begin(apart(side_of(Target::Any), LASTING_MS)));
             self.at_ms += self.spread(500, 4000);
         }
@@ -221,7 +221,7 @@ impl Episodes {
     /// Keeps the node `any` from committing, if the cluster allows a fault for that. Returns the steps' IDs.
     fn obstruct_leader(&mut self) -> Vec<u32> {
         let followers = (0..self.cluster.nodes() - 1).map(Target::Follower);
-        if self.may(FaultClass::SlowDisk) && !self.one_in(4) {
+        if self.may(Fault::SlowDisk) && !self.one_in(4) {
             let hang = |target| Action::Slow {
                 target,
                 factor: HUNG_FACTOR,

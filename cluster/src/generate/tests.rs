@@ -7,11 +7,11 @@ use afterimage_sim::plan::{Action, Step};
 use super::*;
 use crate::model::GuestRole;
 
-fn cluster(nodes: u8, faults: &[FaultClass]) -> Arc<ClusterFile> {
+fn cluster(nodes: u8, faults: &[Fault]) -> Arc<ClusterFile> {
     Arc::new(described(nodes, faults))
 }
 
-fn described(nodes: u8, faults: &[FaultClass]) -> ClusterFile {
+fn described(nodes: u8, faults: &[Fault]) -> ClusterFile {
     ClusterFile {
         model: Some(DataModel::Linear(Model::Kv)),
         adapters: None,
@@ -43,7 +43,7 @@ fn described(nodes: u8, faults: &[FaultClass]) -> ClusterFile {
 }
 
 /// The kinds of faults in the plans of many seeds, each of which must have a valid text.
-fn kinds(nodes: u8, faults: &[FaultClass]) -> String {
+fn kinds(nodes: u8, faults: &[Fault]) -> String {
     let cluster = cluster(nodes, faults);
     let mut kinds = BTreeSet::new();
     for seed in 0..100 {
@@ -65,15 +65,15 @@ fn kinds(nodes: u8, faults: &[FaultClass]) -> String {
 #[test]
 fn plans_have_the_faults_that_the_cluster_allows_and_no_others() {
     let names = "lose partition,hold net-reorder,reset,kill kill_after,pause preempt stall,jump,crash,slow,fail,full";
-    for (class, expected) in FaultClass::ALL.into_iter().zip(names.split(',')) {
+    for (class, expected) in Fault::ALL.into_iter().zip(names.split(',')) {
         assert_eq!(kinds(3, &[class]), expected);
     }
     assert_eq!(
-        kinds(1, &FaultClass::ALL),
+        kinds(1, &Fault::ALL),
         "crash fail full jump kill kill_after pause preempt reset slow stall"
     );
     assert_eq!(kinds(3, &[]), "");
-    assert_eq!(kinds(2, &FaultClass::ALL), kinds(7, &FaultClass::ALL));
+    assert_eq!(kinds(2, &Fault::ALL), kinds(7, &Fault::ALL));
 }
 
 fn plans(cluster: ClusterFile) -> Vec<Plan> {
@@ -138,16 +138,16 @@ fn a_plan_damages_only_a_minority() {
             let damage = steps.filter(|action| ["wipe", "rot"].contains(&action.name()));
             BTreeSet::from_iter(damage.map(|action| action.words()[0].clone())).len()
         };
-        let plans = plans(described(nodes, &[FaultClass::Wipe, FaultClass::BitFlip]));
+        let plans = plans(described(nodes, &[Fault::Wipe, Fault::BitFlip]));
         assert_eq!(plans.iter().map(victims).max(), Some(minority));
     }
-    assert_eq!(kinds(3, &[FaultClass::Wipe]), "wipe");
-    assert_eq!(kinds(3, &[FaultClass::BitFlip]), "rot");
+    assert_eq!(kinds(3, &[Fault::Wipe]), "wipe");
+    assert_eq!(kinds(3, &[Fault::BitFlip]), "rot");
 }
 
 #[test]
 fn nodes_are_upgraded_once_each_alone_and_under_faults() {
-    let mut cluster = described(3, &[FaultClass::Partition]);
+    let mut cluster = described(3, &[Fault::Partition]);
     cluster.runbook.upgrades = (1..=3).map(|id| (afterimage_host::NodeId(id), 0)).collect();
     let mut orders = BTreeSet::new();
     let mut ends_mixed = false;
@@ -171,7 +171,7 @@ fn only_a_cluster_that_must_stay_available_gets_faults_that_outlast_its_limit() 
     for (limit_ms, expected) in [(None, false), (Some(100_000), true)] {
         let cluster = ClusterFile {
             available_within_ms: limit_ms,
-            ..described(3, &[FaultClass::Kill])
+            ..described(3, &[Fault::Kill])
         };
         let lasts = |action| {
             matches!(
@@ -196,7 +196,7 @@ fn after_its_restart_limit_a_plan_has_only_other_faults() {
     let with_limit = |restart_limit| {
         plans(ClusterFile {
             restart_limit,
-            ..described(3, &FaultClass::ALL)
+            ..described(3, &Fault::ALL)
         })
     };
     let (unlimited, mut most) = (with_limit(None), 0);
@@ -217,10 +217,10 @@ fn after_its_restart_limit_a_plan_has_only_other_faults() {
 
 #[test]
 fn a_longer_plan_continues_the_usual_plan_of_its_seed() {
-    let usual = plans(described(3, &FaultClass::ALL));
+    let usual = plans(described(3, &Fault::ALL));
     let longest = plans(ClusterFile {
         episodes: 50,
-        ..described(3, &FaultClass::ALL)
+        ..described(3, &Fault::ALL)
     });
     for (usual, long) in usual.iter().zip(longest) {
         assert!(long.steps.starts_with(&usual.steps), "{long}");
@@ -241,7 +241,7 @@ fn some_plans_have_syncs_of_seconds_and_others_only_short_ones() {
         });
         lengths.max().unwrap()
     };
-    let plans = plans(described(3, &[FaultClass::SlowDisk]));
+    let plans = plans(described(3, &[Fault::SlowDisk]));
     for range in [0..1000, 2900..5001] {
         let within = plans.iter().filter(|it| range.contains(&longest_ms(it)));
         assert!(within.count() >= 30, "{range:?}");
@@ -251,7 +251,7 @@ fn some_plans_have_syncs_of_seconds_and_others_only_short_ones() {
 #[test]
 fn a_hung_disk_ends_with_the_power_cut_that_it_prepares() {
     let mut slowdowns = 0;
-    let faults = [FaultClass::PowerCut, FaultClass::SlowDisk];
+    let faults = [Fault::PowerCut, Fault::SlowDisk];
     for plan in plans(described(3, &faults)) {
         let first = (plan.steps.iter()).take_while(|step| step.id < 2 * IDS_PER_EPISODE);
         let has_cut = first.clone().any(|step| step.action.name() == "crash");
@@ -271,19 +271,19 @@ fn only_the_later_episodes_of_plans_with_power_cuts_watch_the_acknowledgements()
         Vec::from_iter(steps.filter_map(|it| (it.action.name() == "crash_on_ack").then_some(it.id)))
     };
     let ids = |faults| BTreeSet::from_iter(plans(described(3, faults)).iter().map(watches));
-    assert_eq!(ids(&[FaultClass::Kill]), [vec![]].into());
+    assert_eq!(ids(&[Fault::Kill]), [vec![]].into());
     let each = vec![201, 301, 401, 501, 601];
-    assert_eq!(ids(&FaultClass::ALL), [vec![], each].into());
+    assert_eq!(ids(&Fault::ALL), [vec![], each].into());
 }
 
 #[test]
 fn most_plans_have_a_synced_start_and_those_of_posix_worst_stay_harsh() {
-    let plans = plans(described(3, &FaultClass::ALL));
+    let plans = plans(described(3, &Fault::ALL));
     assert!((plans.iter()).all(|it| it.external.write_back && it.external.clocks_heal));
     let synced = plans.iter().filter(|it| it.external.synced_start).count();
     assert!((70..=90).contains(&synced), "{synced}");
     for seed in 0..20 {
-        let mut plan = plan_of_seed(&cluster(3, &FaultClass::ALL), seed, Profile::POSIX_WORST);
+        let mut plan = plan_of_seed(&cluster(3, &Fault::ALL), seed, Profile::POSIX_WORST);
         let worst = plan.external;
         assert!(!worst.write_back && !worst.synced_start && !worst.clocks_heal);
         plan.scenario = "cluster-toy".to_owned();
@@ -305,7 +305,7 @@ fn some_plans_end_with_all_clocks_set_back_by_more_than_a_minute() {
         )
     };
     let ids = |plan: &Plan| Vec::from_iter(plan.steps.iter().filter(is_far_back).map(|it| it.id));
-    let plans = plans(described(3, &[FaultClass::Clock]));
+    let plans = plans(described(3, &[Fault::ClockJump]));
     let seen = BTreeSet::from_iter(plans.iter().map(ids));
     assert_eq!(seen, [vec![], vec![601, 602, 603]].into());
 }

@@ -14,7 +14,7 @@ mod settings;
 mod text;
 mod trace;
 
-pub use afterimage_sim::generate::FaultClass;
+pub use afterimage_sim::generate::Fault;
 
 pub(crate) use self::actors::{Actors, Contact};
 pub use self::adapters::AdapterSetup;

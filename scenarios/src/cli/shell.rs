@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::path::Path;
 
-use afterimage_sim::run::is_known;
+use crate::subject::is_known;
 
 /// How this program was started, for the commands that it prints.
 pub fn program_name() -> String {

@@ -29,16 +29,6 @@ pub mod strikes;
 
 pub use self::dense::{Dialect, Vocabulary};
 pub use crate::model::plan::Fault;
-#[doc(hidden)]
-pub use crate::model::plan::Fault as FaultClass;
-
-// `afterimage-cluster` uses these spellings.
-#[doc(hidden)]
-#[allow(non_upper_case_globals)]
-impl Fault {
-    pub const Delay: Fault = Fault::Messages;
-    pub const Clock: Fault = Fault::ClockJump;
-}
 
 use self::generator::Focus;
 use self::kind::Kind;

@@ -10,7 +10,7 @@ use afterimage_sim::plan::{Action, MessageKind, Milestone, Side, Target};
 
 use super::{LASTING_MS, PATIENCE_MS};
 use crate::generate::episodes::Episodes;
-use crate::model::FaultClass;
+use crate::model::Fault;
 
 /// Longer than most clients wait for an answer.
 const WRITE_MS: u64 = 3000;
@@ -29,7 +29,7 @@ fn side(nodes: &[NodeId]) -> Side {
 
 impl Episodes {
     pub(super) fn stage_election(&mut self) {
-        if !self.may(FaultClass::Kill) {
+        if !self.may(Fault::Kill) {
             return self.race();
         }
         let mut nodes = self.some_nodes(u32::MAX);

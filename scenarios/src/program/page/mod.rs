@@ -1,12 +1,12 @@
 //! Builds the HTML report for a recorded program: what a power cut does to its files, and which
 //! sync is missing. The data is embedded as JSON, which `program.js` renders. The frame that it shares
-//! with the report of a simulated run is in `afterimage_sim::runner::page`.
+//! with the report of a simulated run is in `afterimage_sim::explain::page`.
 
 use afterimage_disk::diagnostic::PLAIN;
 use afterimage_disk::explain::Report;
 use afterimage_disk::numbers::plural;
 use afterimage_recorder::{FindingList, TestResult, TextOptions, listed_findings};
-use afterimage_sim::runner::page::Page;
+use afterimage_sim::explain::page::Page;
 use serde_json::json;
 
 use super::{replay_command, text_options};
