@@ -39,14 +39,12 @@ fn files(shell: &Shell) -> BTreeMap<PathBuf, String> {
 fn encodings(text: &str) -> [Vec<u8>; 6] {
     let marked = format!("\u{feff}{text}");
     [
-        text.chars()
-            .map(|it| if it == '’' { 0x92 } else { it as u8 })
-            .collect(),
+        text.into(),
         marked.replace('\n', "\r\n").into(),
         text.replace('\n', "\r").into(),
         marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-        text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-        [b"# caf\xe9\n", text.as_bytes()].concat(),
+        marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        format!("# caf\u{e9}\n{text}").into(),
     ]
 }
 
@@ -178,16 +176,24 @@ fn containers_with_one_process_id_share_a_corpus() {
 }
 
 #[test]
-fn renew_keeps_the_encoding_and_the_line_ends() {
+fn renew_keeps_the_line_ends_and_writes_utf_8() {
     let shell = Shell::new();
     shell.put("a.toml", STALE);
     shell.text("renew a.toml", 0);
     let renewed = shell.read("a.toml");
     assert_ne!(renewed, STALE);
-    for (old, new) in encodings(STALE).into_iter().zip(encodings(&renewed)) {
+    let written = [
+        renewed.clone(),
+        renewed.replace('\n', "\r\n"),
+        renewed.replace('\n', "\r"),
+        renewed.clone(),
+        renewed.clone(),
+        format!("# caf\u{e9}\n{renewed}"),
+    ];
+    for (old, new) in encodings(STALE).into_iter().zip(written) {
         fs::write(shell.path("a.toml"), old).unwrap();
         shell.text("renew a.toml", 0);
-        assert_eq!(fs::read(shell.path("a.toml")).unwrap(), new);
+        assert_eq!(fs::read(shell.path("a.toml")).unwrap(), new.as_bytes());
     }
 }
 

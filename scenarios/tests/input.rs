@@ -3,10 +3,6 @@
 
 use std::fs;
 
-use afterimage_disk::litmus::Suite;
-use afterimage_sim::linear::{History, Model};
-use afterimage_sim::plan::{Plan, SeedFile};
-
 use crate::shell::{Shell, check_error, root};
 
 const PLAN: &str = "plan 1\nscenario store\ns1 append 1/1:8\ns2 crash op=sync:log-* point=before keep=none\ns3 append 1/2:8\ns4 restart\ns5 check\n";
@@ -43,6 +39,9 @@ fn every_command_takes_a_byte_order_mark() {
     shell.refuses("replay bad", "not a plan: line 2: not valid UTF-8");
     fs::write(shell.path("bad"), b"\xff\xfe\0\0p\0\0\0").unwrap();
     shell.refuses("replay bad", "UTF-32");
+    let unmarked = Vec::from_iter(PLAN.encode_utf16().flat_map(u16::to_le_bytes));
+    fs::write(shell.path("bad"), unmarked).unwrap();
+    shell.refuses("replay bad", "UTF-16 without a byte order mark");
 }
 
 fn latin_1(text: &str) -> Vec<u8> {
@@ -50,12 +49,12 @@ fn latin_1(text: &str) -> Vec<u8> {
 }
 
 /// The text in other encodings, and with other line ends.
-fn variants(text: &str) -> [Vec<u8>; 7] {
+fn variants(text: &str) -> [Vec<u8>; 6] {
+    let marked = format!("\u{feff}{text}");
     [
-        latin_1(text),
-        ["\u{feff}".as_bytes(), &latin_1(text)].concat(),
-        text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-        text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        marked.clone().into(),
+        marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
         text.replace('\n', "\r\n").into(),
         text.replace('\n', "\r").into(),
         text.trim_end().into(),
@@ -96,13 +95,13 @@ fn no_encoding_hides_a_wrong_value() {
             shell.text("check in --model register", status);
         }
     }
-    // One letter in two encodings is two values.
+    // One letter in two encodings could be taken for one value or for two.
     fs::write(
         shell.path("in"),
         [latin_1(write), read('\u{e9}').into()].concat(),
     )
     .unwrap();
-    shell.text("check in --model register", 1);
+    shell.refuses("check in --model register", "line 1: not valid UTF-8");
 }
 
 #[test]
@@ -161,15 +160,6 @@ fn regress_runs_or_names_each_file() {
         output.ends_with("3 files: 2 passed, 1 failed; 3 more skipped\n"),
         "{output}"
     );
-}
-
-#[test]
-fn every_parser_takes_a_byte_order_mark() {
-    let marked = |text| format!("\u{feff}{text}");
-    assert_eq!(marked(PLAN).parse::<Plan>(), PLAN.parse());
-    marked(PLAN).parse::<SeedFile>().unwrap();
-    History::parse(&marked(HISTORY), Model::Register).unwrap();
-    marked(NO_TESTS).parse::<Suite>().unwrap();
 }
 
 #[test]
