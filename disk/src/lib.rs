@@ -36,38 +36,6 @@ pub mod shard;
 #[cfg(unix)]
 pub mod std_fs;
 
-/// What the other crates of this workspace need. It is outside of the promise of compatibility.
-#[doc(hidden)]
-pub mod __private {
-    /// The space that the disk's files take.
-    pub fn allocated_bytes(disk: &crate::disk::SimFs) -> u64 {
-        disk.allocated_bytes()
-    }
-
-    /// The last names of the deleted files that take space because they are still open.
-    pub fn deleted_open_files(disk: &crate::disk::SimFs) -> Vec<String> {
-        disk.deleted_open_files()
-    }
-
-    /// The size of all versions of sectors that the disk keeps until their sync.
-    pub fn unsynced_bytes(disk: &crate::disk::SimFs) -> u64 {
-        disk.unsynced_bytes()
-    }
-
-    pub use crate::diagnostic::{Emphasis, Topic, render_all, safe_line};
-    pub use crate::disk::{
-        AgeLimits, Callers, Effect, FLUSH_EVERY_US, FateRow, SyncTarget, cached_len,
-        date_operations, entries_at, expire_changes, has_failed_operation, lose_errors_on_close,
-        next_number, pages_of_failed_syncs, persist_entry, power_cut_with_rows, write_buffered,
-    };
-    #[cfg(feature = "explore")]
-    pub use crate::explain::Fixes;
-    pub use crate::health::{Ailment, HealthRecord};
-    pub use crate::interposer::{INTERPOSER, begin_run, take_escape};
-    pub use crate::parallel::{ThreadRefused, spawn_workers};
-    pub use crate::real_io::without_real_changes;
-}
-
 /// The filesystem that a store is written against.
 pub use afterimage_fs as fs;
 pub use disk::Profile;

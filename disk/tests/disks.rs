@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
 use afterimage_disk::disk::{Part, Profile, SimFs};
-use afterimage_disk::explain::{Crash, CrashChecker, CrashState, EventEffect, Options, explain};
+use afterimage_disk::explain::{
+    CrashChecker, CrashSpec, CrashState, EventEffect, Options, explain,
+};
 use afterimage_disk::explore::Level;
 use afterimage_disk::recording::{FileId, Op, Recording};
 use proptest::prelude::*;
@@ -30,7 +32,7 @@ impl Script {
 
 /// The files after a power cut at the end that loses all it can.
 fn durable(recording: &Recording) -> BTreeMap<String, Vec<u8>> {
-    let mut crash = Crash::kill(Profile::EXT4_ORDERED, recording.events.len());
+    let mut crash = CrashSpec::kill(Profile::EXT4_ORDERED, recording.events.len());
     crash.lost_events.extend(0..crash.at);
     let state = CrashState::of(recording, &crash).unwrap();
     state.disk.cached_files()
@@ -47,7 +49,7 @@ proptest! {
         b_is_a_disk: bool,
     ) {
         let (mut both, mut alone) = (Script::new(), [Script::new(), Script::new()]);
-        let mut crashes = [(); 3].map(|()| Crash::kill(profile, 0));
+        let mut crashes = [(); 3].map(|()| CrashSpec::kill(profile, 0));
         for (disk, step, fate) in steps {
             for (script, crash) in [(&mut both, 2), (&mut alone[disk], disk)] {
                 script.step(["a", "b"][disk], step);

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use afterimage_disk::diagnostic::render_all;
 use afterimage_disk::disk::{Profile, SimFs};
-use afterimage_disk::explain::{CrashChecker, Fixes, Missing, Options, Report, explain};
+use afterimage_disk::explain::{CrashChecker, FindingsText, Fixes, Missing, Options, explain};
 use afterimage_disk::explore::Level;
 use afterimage_disk::fs::{File, FileExt, Fs, FsExt, SyncMode};
 use afterimage_disk::recording::{By, Op, Outline, Recording, Tape};
@@ -562,7 +562,7 @@ fn the_html_report_shows_no_write_to_a_missing_file_as_kept() {
         let (recording, checker) = (&recorded(program), Checker(new_file_exists));
         let explained = explain(recording, options(Profile::POSIX_WORST), &checker).unwrap();
         let findings = &explained.findings;
-        let data = Report {
+        let data = FindingsText {
             recording,
             findings,
         }

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use afterimage_disk::disk::{Kind, Profile, SimFs};
-use afterimage_disk::explain::{Crash, CrashState};
+use afterimage_disk::explain::{CrashSpec, CrashState};
 use afterimage_disk::recording::{
     Allocate, DataFile, Existing, FileId, Node, Op, Recording, Spilled, finished,
 };
@@ -90,7 +90,7 @@ proptest! {
         unsynced_max in prop::option::of(100_000..500_000u64),
         steps in prop::collection::vec((0..10u8, any::<bool>(), offsets(), 1..500_000usize, any::<bool>()), 12..24),
     ) {
-        let (mut script, mut crash) = (with_old_file(&old), Crash::kill(profile, 0));
+        let (mut script, mut crash) = (with_old_file(&old), CrashSpec::kill(profile, 0));
         for (seed, (kind, is_old, offset, len, is_lost)) in (1..).zip(steps) {
             let path = if is_old { "old" } else { "new" };
             let file = script.file(path);

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use afterimage_disk::disk::{Fates, Part, Profile, SimFs, Unit};
-use afterimage_disk::explain::{Crash, CrashState};
+use afterimage_disk::explain::{CrashSpec, CrashState};
 use afterimage_disk::recording::{Op, Recording, finished};
 use afterimage_disk::rng::SimRng;
 use proptest::prelude::*;
@@ -81,7 +81,7 @@ fn overwrites_persist_without_an_earlier_rename() {
     scripts[1].op(Op::Sync { file, data_only });
     scripts[2].op(Op::Sync { file, data_only }).only(0..1);
     for script in scripts {
-        let mut crash = Crash::kill(Profile::EXT4_ORDERED, script.recording.events.len());
+        let mut crash = CrashSpec::kill(Profile::EXT4_ORDERED, script.recording.events.len());
         crash.lost_events.insert(rename);
         let state = CrashState::of(&limited(&script, 8), &crash).unwrap();
         let files = state.disk.cached_files();
@@ -98,7 +98,7 @@ fn the_latest_writes_are_lost_one_by_one_and_the_older_ones_together() {
     for profile in Profile::ALL {
         assert!(!finished(&plain, profile).unwrap().has_written_back());
         let blocks_left = |lost: usize| {
-            let mut crash = Crash::kill(profile, plain.events.len());
+            let mut crash = CrashSpec::kill(profile, plain.events.len());
             crash.lost_events.extend(crash.at - lost..crash.at);
             let state = CrashState::of(&limited, &crash).unwrap();
             state.disk.cached_files()["large"].len() / BLOCK

@@ -16,9 +16,7 @@ use std::os::unix::fs::{FileExt as _, FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::rc::{Rc, Weak};
 
-use afterimage_disk::disk::{
-    Kind, OpenFile, Process, SimFs, cached_len, is_injected, write_buffered,
-};
+use afterimage_disk::disk::{Kind, OpenFile, Process, SimFs, is_injected};
 use afterimage_disk::fs::File as _;
 use afterimage_disk::recording::Rights;
 use rustix::fs::{SeekFrom, seek};
@@ -184,11 +182,11 @@ impl DataDir {
     ) -> io::Result<io::Result<usize>> {
         let end = offset + bytes.len() as u64;
         // Only a direct write can fail halfway, and Linux extends a file only after it has succeeded.
-        let may_tear = is_direct && cached_len(file).is_some_and(|len| end <= len);
+        let may_tear = is_direct && file.cached_len().is_some_and(|len| end <= len);
         let written = if may_tear {
             file.write_at(bytes, offset)
         } else {
-            write_buffered(file, bytes, offset)
+            file.write_buffered(bytes, offset)
         };
         match written {
             Ok(count) => real.write_all_at(&bytes[..count], offset)?,
@@ -201,7 +199,9 @@ impl DataDir {
     /// Makes these bytes of the real file, and its length, what a fault has left on the simulated disk.
     pub fn refresh(&self, file: &OpenFile, real: &Path, bytes: Range<u64>) -> io::Result<()> {
         let real = open_whatever_the_mode(real)?;
-        let len = cached_len(file).ok_or_else(|| io::Error::other("the disk has closed a file"))?;
+        let len = file
+            .cached_len()
+            .ok_or_else(|| io::Error::other("the disk has closed a file"))?;
         if bytes.is_empty() {
             return real.set_len(len);
         }

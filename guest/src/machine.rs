@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::path::{Path, PathBuf};
 
-use afterimage_disk::disk::{Fates, Profile, SimFs, date_operations};
+use afterimage_disk::disk::{Fates, Profile, SimFs};
 use afterimage_disk::recording::Frame;
 use afterimage_disk::rng::SimRng;
 
@@ -223,7 +223,7 @@ impl Machine {
                 disk_us: &mut *conditions.disk_us,
             };
             exit = kernel.run()?;
-            date_operations(self.container_disk(), now_us);
+            self.container_disk().date_operations(now_us);
         }
         if exit.is_some() {
             self.kill(now_us)?;

@@ -15,19 +15,9 @@ pub use afterimage_fs::Fs;
 pub use real::*;
 #[cfg(madsim)]
 pub use sim::{
-    Crash, DiskConfig, DiskCopy, Error, Failure, LostOperation, NodeDisk, Report, Shrunk, Stats,
-    Test, blocking, compute, compute_on_disk, default_shrink_time, disk, hang_reads, quietly,
-    reads, show_progress, spend, step, stop_faults, test,
+    Crash, DiskConfig, DiskCopy, Error, FailedSeed, LostOperation, NodeDisk, Report, Shrunk, Stats,
+    Test, blocking, compute, compute_on_disk, disk, quietly, reads, spend, step, stop_faults, test,
 };
-
-/// For `afterimage-server`. The promise of compatibility does not cover it.
-#[cfg(madsim)]
-#[doc(hidden)]
-pub mod __private {
-    pub use crate::{
-        compute_on_disk, default_shrink_time, hang_reads, quietly, reads, show_progress,
-    };
-}
 
 #[cfg(all(doctest, madsim))]
 #[doc = include_str!("../../docs/madsim.md")]

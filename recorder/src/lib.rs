@@ -63,13 +63,13 @@ pub use home::has_home;
 pub use inputs::{Input, Inputs};
 pub use layout::{lay_out, lay_out_entries, lay_out_without_set_id};
 pub use limits::Limits;
-pub use mount::{Dir, Mount, MountError};
+pub use mount::{Dir, FuseMount, MountError};
 pub use recovery::{Recovery, SecondCrashes};
 pub use report::findings::{FindingList, ReplayCommand, listed_findings};
 pub use report::text::TextOptions;
 pub use report::{
-    FaultFinding, FaultReport, Found, LaterSaveFinding, LaterSaveReport, LaterSaveStart, Outcome,
-    TestReport, TestResult, cause, set_aside, size,
+    FaultFinding, FaultReport, Found, LaterSaveFinding, LaterSaveReport, LaterSaveStart,
+    TestOutcome, TestReport, TestResult, cause, set_aside, size,
 };
 pub use resume::Resume;
 pub use run::{Backend, Program, RecordError, Recorder, Run, RunOptions, Session, name_of, record};
@@ -78,17 +78,6 @@ pub use scratch::ScratchDir;
 pub use supervisor::kill_checks_and_exit;
 pub use test::Test;
 pub use test::runner::{Runner, Stage};
-
-/// What the other crates of this workspace need. It is outside of the promise of compatibility.
-#[doc(hidden)]
-pub mod __private {
-    pub use crate::ptrace::{RECORDING, seize};
-    pub use crate::source::atomic_offsets;
-    pub use crate::{Inputs, is_optional_cache, lay_out_entries};
-    pub use afterimage_syscalls::seccomp::{Only, filter_except, install_filter};
-    pub use afterimage_syscalls::sys::checked;
-    pub use afterimage_syscalls::{Call, Caller, Map, in_modern_form, parse_map};
-}
 
 /// Takes a lock even after a panic in another thread: a mount must still answer, and be removed.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -61,7 +61,7 @@ pub(crate) use point::{LIBRARY, MountPoint};
 ///
 /// This process must not map files of the mount, shared and writable. Unmapping them would wait for
 /// the mount, and hold a lock that the mount's own threads may need.
-pub struct Mount {
+pub struct FuseMount {
     shared: Arc<Shared>,
     session: Option<Session>,
     keeper: Option<JoinHandle<()>>,
@@ -76,8 +76,8 @@ pub struct Dir {
     shared: Arc<Shared>,
 }
 
-impl Mount {
-    pub fn new() -> Result<Mount, MountError> {
+impl FuseMount {
+    pub fn new() -> Result<FuseMount, MountError> {
         let point = MountPoint::new().map_err(MountError::Directory)?;
         let library = point.library().map_err(MountError::Directory)?;
         let shared = Arc::new(Shared::new(library.clone()));
@@ -102,7 +102,7 @@ impl Mount {
         // `order` polls the FUSE device, to see whether write-backs of memory maps are queued.
         let device = session.as_fd().try_clone_to_owned()?;
         shared.order.set_device(device);
-        let mut mount = Mount {
+        let mut mount = FuseMount {
             shared,
             session: Some(Session::start(session)?),
             keeper: None,
@@ -210,7 +210,7 @@ pub(crate) fn preload(library: &Path, command: &mut Command) {
     command.env("ASAN_OPTIONS", sanitizer);
 }
 
-impl Drop for Mount {
+impl Drop for FuseMount {
     fn drop(&mut self) {
         // Only `close` can report an error.
         let _ = self.end();

@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use afterimage_disk::explain::{
-    CheckError, CheckRequest, Crash, CrashState, Explained, Fixes, Options, Progress, StateChecker,
-    Verdict, search_recording,
+    CheckError, CheckRequest, CrashSpec, CrashState, Explained, Fixes, Options, Progress,
+    StateChecker, Verdict, search_recording,
 };
 use afterimage_disk::explore::Level;
 use afterimage_disk::recording::{FileNames, Outline};
@@ -44,7 +44,7 @@ pub(crate) enum SecondRun {
 #[derive(Debug)]
 pub struct Recovery {
     /// The crash that it recovers from.
-    pub first: Crash,
+    pub first: CrashSpec,
     /// The number of events in `recording` that precede the recovery. After a kill, these are the
     /// program's events up to the kill. After a power cut there are none: `recording` then starts
     /// from the files that the crash left.
@@ -58,7 +58,7 @@ pub struct Recovery {
 /// A run after a crash, with the fields of a [`Recovery`].
 pub(crate) struct Continued {
     pub run: SecondRun,
-    pub first: Crash,
+    pub first: CrashSpec,
     pub program_events: usize,
     pub recording: Recording,
 }
@@ -138,7 +138,7 @@ pub(crate) fn crash_recoveries(
         is_complete: true,
     };
     // Skip crashes from the extra pass with the worst-case POSIX profile.
-    let is_on_profile = |(crash, _): &&(Crash, usize)| crash.profile == explore.options.profile;
+    let is_on_profile = |(crash, _): &&(CrashSpec, usize)| crash.profile == explore.options.profile;
     let mut crashes = first.sound.iter().filter(is_on_profile).peekable();
     let (Some(_), Some(executor)) = (crashes.peek(), checker.oracle.executor()) else {
         return Ok((second, BTreeSet::new()));
@@ -245,7 +245,7 @@ impl RecoveryRecorder<'_, '_> {
     /// nothing, so a second crash would leave the same as the first.
     fn record(
         &mut self,
-        crash: &Crash,
+        crash: &CrashSpec,
         promised: usize,
         is_kill: bool,
     ) -> Result<Option<Recording>, Trouble> {

@@ -126,7 +126,7 @@ pub struct TestReport {
 /// The verdict of a crash test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Outcome {
+pub enum TestOutcome {
     Passed,
     /// The check fails after a crash on the chosen filesystem.
     Failed,
@@ -168,17 +168,17 @@ impl TestReport {
     }
 
     /// A blind test never passes. With `require_complete`, only a report that shows that nothing was left out passes.
-    pub fn outcome(&self, require_complete: bool) -> Outcome {
+    pub fn outcome(&self, require_complete: bool) -> TestOutcome {
         let is_shown_complete = self.complete && self.coverage.is_some();
         if self.has_failures() {
-            Outcome::Failed
+            TestOutcome::Failed
         } else if self.tested_nothing()
             || self.is_blind()
             || (require_complete && !is_shown_complete)
         {
-            Outcome::Inconclusive
+            TestOutcome::Inconclusive
         } else {
-            Outcome::Passed
+            TestOutcome::Passed
         }
     }
 

@@ -15,7 +15,7 @@ use crate::check::{Check, Checking, Comparison, LaterSaves, SearchOptions};
 use crate::error::{TestError, succeeded};
 use crate::faults::Faults;
 use crate::limits::Limits;
-use crate::report::{Outcome, TestReport};
+use crate::report::{TestOutcome, TestReport};
 use crate::run::{Backend, Program};
 use runner::Runner;
 
@@ -323,7 +323,7 @@ impl Test {
     pub fn run(&self) -> Result<(bool, String), TestError> {
         let (report, text) = self.report()?;
         let outcome = report.outcome(self.require_complete);
-        Ok((outcome == Outcome::Passed, text))
+        Ok((outcome == TestOutcome::Passed, text))
     }
 
     /// Runs the test. Returns the report as data, and as text with each finding explained.

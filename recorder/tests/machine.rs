@@ -5,11 +5,11 @@ use std::sync::LazyLock;
 use std::sync::atomic::AtomicBool;
 
 use afterimage_recorder::kill::kill_at;
-use afterimage_recorder::{Backend, Mount, MountError, Program, record};
+use afterimage_recorder::{Backend, FuseMount, MountError, Program, record};
 
 /// The FUSE mount that all tests share. They run in parallel, each in its own directory.
-pub fn fuse() -> Result<&'static Mount, &'static MountError> {
-    static MOUNT: LazyLock<Result<Mount, MountError>> = LazyLock::new(Mount::new);
+pub fn fuse() -> Result<&'static FuseMount, &'static MountError> {
+    static MOUNT: LazyLock<Result<FuseMount, MountError>> = LazyLock::new(FuseMount::new);
     MOUNT.as_ref()
 }
 

@@ -2,11 +2,9 @@
 
 #![allow(clippy::disallowed_methods)] // The user's programs and directories are real.
 
-use std::env;
 use std::fs::{self, File};
 use std::io::Write;
-use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use afterimage_disk::diagnostic::safe_line;
@@ -98,15 +96,7 @@ fn print_missing(out: &mut Out, entry: &CatalogueEntry) -> Result<(), Error> {
 
 fn is_installed(need: &Need) -> bool {
     match *need {
-        Need::Program { name, .. } | Need::Built { name, .. } => {
-            let is_executable = |path: PathBuf| {
-                (path.metadata())
-                    .is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0)
-            };
-            // Joining an absolute name replaces the directory.
-            env::split_paths(&env::var_os("PATH").unwrap_or_default())
-                .any(|dir| is_executable(dir.join(name)))
-        }
+        Need::Program { name, .. } | Need::Built { name, .. } => which::which(name).is_ok(),
         Need::File { path, .. } => match path.split_once("/*/") {
             Some((parent, rest)) => fs::read_dir(parent)
                 .is_ok_and(|dir| dir.flatten().any(|it| it.path().join(rest).exists())),

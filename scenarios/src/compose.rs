@@ -7,7 +7,7 @@ use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use afterimage_cluster::__private::{ComposeOptions, convert_compose};
-use afterimage_disk::__private::safe_line;
+use afterimage_disk::diagnostic::safe_line;
 use afterimage_sim::user_files::atomic::parent_of;
 
 use crate::cli::{self, ComposeArgs};

@@ -51,7 +51,7 @@ pub enum Error {
     #[error(transparent)]
     UserFile(#[from] afterimage_sim::user_files::FileError),
     #[error(transparent)]
-    Thread(#[from] afterimage_disk::__private::ThreadRefused),
+    Thread(#[from] afterimage_disk::parallel::ThreadRefused),
     #[error("{0}")]
     Other(String),
     #[error("openraft-3: {0}")]

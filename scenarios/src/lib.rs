@@ -38,7 +38,7 @@ mod trust;
 
 use std::process::ExitCode;
 
-use afterimage_disk::__private::ThreadRefused;
+use afterimage_disk::parallel::ThreadRefused;
 use afterimage_recorder::cause as causes;
 use afterimage_sim::execute::protocol::UserProtocol;
 use afterimage_sim::execute::set_program_name;

@@ -6,8 +6,8 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-use afterimage_disk::__private::safe_line;
-use afterimage_recorder::__private::{Inputs, is_optional_cache};
+use afterimage_disk::diagnostic::safe_line;
+use afterimage_recorder::{Inputs, is_optional_cache};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

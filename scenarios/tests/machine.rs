@@ -5,11 +5,11 @@ use std::sync::LazyLock;
 
 use afterimage_prerequisites::program;
 use afterimage_recorder::kill::kill_at;
-use afterimage_recorder::{Mount, MountError};
+use afterimage_recorder::{FuseMount, MountError};
 
 /// The right to mount a FUSE filesystem.
 pub fn fuse() -> Result<(), &'static MountError> {
-    static MOUNTED: LazyLock<Option<MountError>> = LazyLock::new(|| Mount::new().err());
+    static MOUNTED: LazyLock<Option<MountError>> = LazyLock::new(|| FuseMount::new().err());
     MOUNTED.as_ref().map_or(Ok(()), Err)
 }
 

@@ -151,7 +151,7 @@ fn no_bit_of_a_version_2_recording_can_change_unnoticed() {
     let shell = with_recording(&[CREATE, WRITE, PRINT]);
     let path = shell.path("a.rec");
     let mut recording = Recording::load(&path).unwrap();
-    recording.set_details(&[]);
+    recording.auto_da_alloc = true;
     recording.save(&path).unwrap();
     assert_eq!(Recording::load(&path).unwrap(), recording);
     let whole = fs::read(&path).unwrap();

@@ -156,8 +156,8 @@ mod platform {
 
     use afterimage_engine::fs::{File, Fs};
     use afterimage_engine::rule::Rule;
-    pub use afterimage_madsim::__private::compute_on_disk as compute;
-    use afterimage_madsim::__private::reads;
+    pub use afterimage_madsim::compute_on_disk as compute;
+    use afterimage_madsim::reads;
     pub use afterimage_madsim::{blocking, disk, disk as read_only_disk};
     pub use madsim::net::{TcpListener, TcpStream, lookup_host};
     pub use madsim::task::{JoinHandle, spawn, yield_now};
@@ -220,7 +220,7 @@ mod platform {
         _name: &str,
         work: impl Future<Output = ()> + Send + 'static,
     ) -> std::io::Result<()> {
-        spawn(afterimage_madsim::__private::quietly(work));
+        spawn(afterimage_madsim::quietly(work));
         Ok(())
     }
 

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use afterimage_disk::__private::safe_line;
+use afterimage_disk::diagnostic::safe_line;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::execute::protocol::UserProtocol;

@@ -1,7 +1,7 @@
 //! Runs the search for missing syncs on the engine's workloads. Without a planted bug it finds
 //! nothing. For a bug that leaves out a sync, it names the file or directory of that sync.
 
-use afterimage_disk::explain::Report;
+use afterimage_disk::explain::FindingsText;
 use afterimage_engine_sim::explore::{Level, explain_workload};
 use afterimage_engine_sim::named::WORKLOADS;
 
@@ -16,7 +16,7 @@ fn nothing_is_missing_in_the_engine() {
         let (recording, explained) =
             explain_workload(&plan, mutant, Level::Prefixes, jobs).unwrap();
         let findings = &explained.findings;
-        let report = Report {
+        let report = FindingsText {
             recording: &recording,
             findings,
         };
@@ -26,7 +26,7 @@ fn nothing_is_missing_in_the_engine() {
 
 #[test]
 fn a_planted_bug_that_leaves_out_a_sync_is_explained_with_that_sync() {
-    use afterimage_disk::explain::Kind;
+    use afterimage_disk::explain::FindingKind;
     use afterimage_disk::recording::role;
     use afterimage_engine_sim::explore::{Bounds, explore};
     use afterimage_engine_sim::mutants;
@@ -53,11 +53,11 @@ fn a_planted_bug_that_leaves_out_a_sync_is_explained_with_that_sync() {
         let findings = &explained.findings;
         let syncs: Vec<String> = findings
             .iter()
-            .filter(|found| found.kind == Kind::MissingSync)
+            .filter(|found| found.kind == FindingKind::MissingSync)
             .flat_map(|found| &found.missing)
             .map(|missing| role(&missing.path))
             .collect();
-        let report = Report {
+        let report = FindingsText {
             recording: &recording,
             findings,
         };

@@ -107,7 +107,7 @@ fn suspects<'a>(
     let is_lost = |call: &&UnsyncedCall| {
         cuts.iter().any(|(at, _)| {
             (trace.events[*at].record.node, trace.moment(*at).0) == (Some(call.node), call.cut_us)
-                && Fate::lost(&trace.walkthrough.fates_at(*at)).any(|fate| fate.is_of(&call.op))
+                && Fate::lost(trace.walkthrough.fates_at(*at)).any(|fate| fate.is_of(&call.op))
         })
     };
     let mut calls = Vec::from_iter(trace.programs.unsynced.iter().filter(is_lost));

@@ -89,7 +89,7 @@ pub(super) fn tell(
             .power_cuts()
             .take_while(|(at, _)| *at <= last_event)
             .filter_map(|(at, _)| {
-                let cut = &trace.walkthrough.fates_at(at);
+                let cut = trace.walkthrough.fates_at(at);
                 let text = format!(
                     "The power of n{} is cut. {}{}{}",
                     trace.events[at].record.node?,

@@ -16,7 +16,7 @@ use super::keep::{OpId, Part, Unit};
 use super::operate::Draw;
 use super::pending::{Chain, FilePending, Pending};
 use super::profile::{FreshBlock, MetadataLog};
-use super::report::{CrashReport, FateRow, ReportWriter, SectorFate, ZEROED};
+use super::report::{CrashReport, ReportWriter, SectorFate, ZEROED};
 use super::resolve::{FileSurvivors, Survivors};
 use super::state::State;
 use super::tree::{Name, Node, Tree};
@@ -27,7 +27,7 @@ const NAMELESS: &str = "nameless";
 
 impl State {
     /// Cuts the power. The report is empty unless `with_report` is true.
-    pub fn power_cut(&mut self, fates: &Fates, with_report: bool) -> (CrashReport, Vec<FateRow>) {
+    pub fn power_cut(&mut self, fates: &Fates, with_report: bool) -> CrashReport {
         // After an error has made the filesystem read-only, nothing pending reaches the disk.
         let fates = if self.read_only { &Fates::Lose } else { fates };
         let pending = Pending::of(self);
@@ -63,7 +63,7 @@ impl State {
         mut tree: Tree,
         new_paths: &[(u64, Paths)],
         with_report: bool,
-    ) -> (CrashReport, Vec<FateRow>) {
+    ) -> CrashReport {
         let mut report = ReportWriter::new(self.boot, with_report);
         let cached = self.names.cache.clone();
         for (op, kept) in self.names.pending.iter().zip(&survivors.names) {

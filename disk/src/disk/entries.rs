@@ -35,35 +35,35 @@ pub enum Kind {
     Socket,
 }
 
-/// The part of [`SimFs::entries`] that is at this path or below it.
-pub fn entries_at(disk: &SimFs, path: &str) -> Vec<Entry> {
-    let state = disk.disk.state();
-    let mut entries = Vec::new();
-    state.names.cache.walk_from(path, &mut |path, node| {
-        let kind = match node {
-            Node::Dir(_) => Kind::Dir,
-            Node::File(id) => {
-                let file = state.file(*id);
-                let (len, hash) = (file.cache_len, file.cache.hash());
-                Kind::File { len, hash }
-            }
-            Node::Special(_, Special::Symlink(target)) => Kind::Symlink {
-                target: target.to_string(),
-            },
-            Node::Special(_, Special::Fifo) => Kind::Fifo,
-            Node::Special(_, Special::Socket) => Kind::Socket,
-        };
-        let (path, id) = (path.to_owned(), node.id());
-        entries.push(Entry { path, id, kind });
-    });
-    entries
-}
-
 impl SimFs {
+    /// The part of [`SimFs::entries`] that is at this path or below it.
+    pub fn entries_at(&self, path: &str) -> Vec<Entry> {
+        let state = self.disk.state();
+        let mut entries = Vec::new();
+        state.names.cache.walk_from(path, &mut |path, node| {
+            let kind = match node {
+                Node::Dir(_) => Kind::Dir,
+                Node::File(id) => {
+                    let file = state.file(*id);
+                    let (len, hash) = (file.cache_len, file.cache.hash());
+                    Kind::File { len, hash }
+                }
+                Node::Special(_, Special::Symlink(target)) => Kind::Symlink {
+                    target: target.to_string(),
+                },
+                Node::Special(_, Special::Fifo) => Kind::Fifo,
+                Node::Special(_, Special::Socket) => Kind::Socket,
+            };
+            let (path, id) = (path.to_owned(), node.id());
+            entries.push(Entry { path, id, kind });
+        });
+        entries
+    }
+
     /// Every path that a process sees now, except the root. A directory comes before its entries.
     /// The cost depends on the number of paths, not on their contents.
     pub fn entries(&self) -> Vec<Entry> {
-        entries_at(self, "")
+        self.entries_at("")
     }
 
     /// `len` bytes of the file with this [`Entry::id`]. Unlike a read, it pages nothing in.

@@ -57,11 +57,13 @@ pub fn is_injected(error: &io::Error) -> bool {
     )
 }
 
-/// Whether an injected fault has failed one of the operations that [`SimFs::take_ops`] would return.
-/// This still tells after the error has become an errno or a panic.
-pub fn has_failed_operation(disk: &SimFs) -> bool {
-    disk.disk.state().records.iter().any(|op| match op.outcome {
-        OpOutcome::Injected(fault) => fault != FaultKind::Short && !fault.is_latent(),
-        outcome => outcome == OpOutcome::Refused(io::ErrorKind::ReadOnlyFilesystem),
-    })
+impl SimFs {
+    /// Whether an injected fault has failed one of the operations that [`SimFs::take_ops`] would return.
+    /// This still tells after the error has become an errno or a panic.
+    pub fn has_failed_operation(&self) -> bool {
+        self.disk.state().records.iter().any(|op| match op.outcome {
+            OpOutcome::Injected(fault) => fault != FaultKind::Short && !fault.is_latent(),
+            outcome => outcome == OpOutcome::Refused(io::ErrorKind::ReadOnlyFilesystem),
+        })
+    }
 }

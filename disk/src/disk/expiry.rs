@@ -178,24 +178,26 @@ impl State {
     }
 }
 
-/// The operations since the last call were made at this time, which never goes back.
-pub fn date_operations(disk: &SimFs, now_us: u64) {
-    let mut state = disk.disk.state();
-    state.early_writes.date(now_us);
-    let latest = state.latest_op();
-    let times = &mut state.op_times.0;
-    if latest.n > 0 && times.last().is_none_or(|(last, _)| *last < latest) {
-        times.push((latest, now_us));
+impl SimFs {
+    /// The operations since the last call were made at this time, which never goes back.
+    pub fn date_operations(&self, now_us: u64) {
+        let mut state = self.disk.state();
+        state.early_writes.date(now_us);
+        let latest = state.latest_op();
+        let times = &mut state.op_times.0;
+        if latest.n > 0 && times.last().is_none_or(|(last, _)| *last < latest) {
+            times.push((latest, now_us));
+        }
     }
-}
 
-/// Makes the dated changes durable that have reached their [`AgeLimits`], except for pages that a failed
-/// sync has marked as clean. This is not an operation, and meets no fault.
-pub fn expire_changes(disk: &SimFs, now_us: u64) {
-    let mut state = disk.disk.state();
-    state.early_writes.date(now_us);
-    let can_write = !state.power_lost && !state.refuses_changes();
-    if let Some(limits) = AgeLimits::of(&state.profile).filter(|_| can_write) {
-        state.expire(limits, now_us);
+    /// Makes the dated changes durable that have reached their [`AgeLimits`], except for pages that a failed
+    /// sync has marked as clean. This is not an operation, and meets no fault.
+    pub fn expire_changes(&self, now_us: u64) {
+        let mut state = self.disk.state();
+        state.early_writes.date(now_us);
+        let can_write = !state.power_lost && !state.refuses_changes();
+        if let Some(limits) = AgeLimits::of(&state.profile).filter(|_| can_write) {
+            state.expire(limits, now_us);
+        }
     }
 }

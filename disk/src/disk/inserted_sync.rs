@@ -56,7 +56,9 @@ impl SyncTarget {
     }
 }
 
-/// What [`OpRecord::n`] will be for the next operation that changes the disk.
-pub fn next_number(disk: &SimFs) -> u64 {
-    u64::from(disk.disk.state().mutations) + 1
+impl SimFs {
+    /// What [`OpRecord::n`] will be for the next operation that changes the disk.
+    pub fn next_op_number(&self) -> u64 {
+        u64::from(self.disk.state().mutations) + 1
+    }
 }

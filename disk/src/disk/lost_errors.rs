@@ -6,9 +6,11 @@ use super::inode::Version;
 use super::profile::FailedSync;
 use super::state::State;
 
-/// From now on, no sync saves the data that its process has written before it closed the file.
-pub fn lose_errors_on_close(disk: &SimFs) {
-    disk.disk.state().loses_errors_on_close = true;
+impl SimFs {
+    /// From now on, no sync saves the data that its process has written before it closed the file.
+    pub fn lose_errors_on_close(&self) {
+        self.disk.state().loses_errors_on_close = true;
+    }
 }
 
 impl State {

@@ -92,22 +92,19 @@ pub use attributes::{Attributes, Stat};
 pub use callers::Callers;
 pub use crash_predictor::CrashPredictor;
 pub use decay::{Damage, DamageKind};
-pub use entries::{Entry, Kind, entries_at};
-pub use error::{has_failed_operation, is_fenced, is_injected, is_power_lost};
-pub use expiry::{AgeLimits, FLUSH_EVERY_US, date_operations, expire_changes};
+pub use entries::{Entry, Kind};
+pub use error::{is_fenced, is_injected, is_power_lost};
+pub use expiry::{AgeLimits, FLUSH_EVERY_US};
 pub use fates::Fates;
-pub use inserted_sync::{SyncTarget, next_number};
+pub use inserted_sync::SyncTarget;
 pub(crate) use keep::{Class, write_ranges};
 pub use keep::{Keep, OpId, Part, Unit};
-pub use lost_errors::lose_errors_on_close;
 pub use op::{CrashPoint, FaultKind, OpKind, OpOutcome, OpRecord};
 pub use open_file::OpenFile;
-pub use page_cache::{cached_len, pages_of_failed_syncs, write_buffered};
 pub(crate) use paging::{Extents, PagedIn, Pager};
-pub use preexisting::persist_entry;
 pub use process::Process;
 pub use profile::{FailedSync, FreshBlock, Growth, MetadataLog, NameOrder, Profile, Tear};
-pub use report::{CrashReport, Effect, FateRow, power_cut_with_rows};
+pub use report::{CrashReport, Effect, FateRow};
 pub use spoil::{Spoiled, saves_only_names};
 pub use text::VERB;
 pub(crate) use trigger::can_be_short;
@@ -190,7 +187,7 @@ impl SimFs {
     ///
     /// After [`FaultKind::Erofs`], all pending effects are lost, whatever the fates.
     pub fn power_cut(&self, fates: &Fates) -> CrashReport {
-        report::power_cut_with_rows(self, fates).0
+        self.disk.state().power_cut(fates, /* with_report */ true)
     }
 
     /// The same without the report, in about half the time.

@@ -1,13 +1,15 @@
 //! The report on a power cut: which pending (unsynced) effects became durable, and which were lost.
 //! `crash.rs` fills in the report.
 
+use std::hash::{Hash, Hasher};
+
+use super::OpKind;
 use super::expiry::OpTimes;
 use super::image::start_of;
 use super::inode::Version;
 use super::keep::{Keep, OpId, Part, Unit};
 use super::names::NameOp;
 use super::tree::Tree;
-use super::{Fates, OpKind, SimFs};
 
 /// What a power cut did.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -27,7 +29,7 @@ pub struct CrashReport {
     /// instead of new data. `past the end`: beyond the length that the file got. `at 8192`: the
     /// length that the file got is one from the middle of a write. `nameless`: the file itself is
     /// gone.
-    pub fates: Vec<String>,
+    pub fates: Vec<FateRow>,
     /// The effects that were kept. As `Fates::Explicit`, they repeat this cut on the same disk.
     pub keep: Keep,
     /// The number of pending effects that are gone. If `lost` and `kept` are both 0, the power cut
@@ -39,7 +41,7 @@ pub struct CrashReport {
     pub torn: Vec<String>,
 }
 
-/// A line of [`CrashReport::fates`] as data.
+/// One of [`CrashReport::fates`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FateRow {
     pub kept: bool,
@@ -47,9 +49,17 @@ pub struct FateRow {
     pub op: OpId,
     pub path: String,
     pub effect: Effect,
+    /// The row as text.
     pub line: String,
     /// The time of the operation, if it was dated: see `expiry.rs`.
     pub made_us: Option<u64>,
+}
+
+/// The digest of a run has only the text, so that another field changes no seed's digest.
+impl Hash for FateRow {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.line.hash(state);
+    }
 }
 
 /// What an operation has changed.
@@ -68,11 +78,6 @@ pub enum Effect {
         /// The sectors read as zeros instead of the lost data.
         is_zeroed: bool,
     },
-}
-
-/// Cuts the power as [`SimFs::power_cut`] does.
-pub fn power_cut_with_rows(disk: &SimFs, fates: &Fates) -> (CrashReport, Vec<FateRow>) {
-    disk.disk.state().power_cut(fates, /* with_report */ true)
 }
 
 /// The note on a lost sector that reads as zeros.
@@ -213,15 +218,14 @@ impl ReportWriter {
         ));
     }
 
-    pub fn finish(mut self, times: &OpTimes) -> (CrashReport, Vec<FateRow>) {
+    pub fn finish(mut self, times: &OpTimes) -> CrashReport {
         self.rows.sort_by_key(|(unit, _)| *unit);
         let dated = self.rows.into_iter().map(|(unit, row)| FateRow {
             made_us: times.of(unit.op),
             ..row
         });
-        let rows = Vec::from_iter(dated);
-        self.report.fates = rows.iter().map(|row| row.line.clone()).collect();
-        (self.report, rows)
+        self.report.fates = dated.collect();
+        self.report
     }
 }
 

@@ -62,14 +62,14 @@ pub(super) struct StateKey {
 /// A state that the check rejects, and a crash that leaves it.
 #[derive(Debug, Clone)]
 pub(super) struct FailedState {
-    pub crash: Crash,
+    pub crash: CrashSpec,
     pub state: StateKey,
     pub message: String,
 }
 
 /// A moment of a recording, and what a power cut there loses.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Crash {
+pub struct CrashSpec {
     pub profile: Profile,
     /// The number of events before the crash.
     pub at: usize,
@@ -82,10 +82,10 @@ pub struct Crash {
     pub garbage: BTreeSet<EventEffect>,
 }
 
-impl Crash {
+impl CrashSpec {
     /// A kill of the process after the first `at` events: everything persists.
     pub fn kill(profile: Profile, at: usize) -> Self {
-        Crash {
+        CrashSpec {
             profile,
             at,
             lost: BTreeSet::new(),
@@ -163,7 +163,7 @@ impl Crash {
     }
 }
 
-impl fmt::Display for Crash {
+impl fmt::Display for CrashSpec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.at)?;
         let events = self.parts_by_event();
@@ -210,7 +210,7 @@ fn write_parts(f: &mut fmt::Formatter<'_>, parts: &[Part]) -> fmt::Result {
     write_ranges(f, parts, Part::Garbage, ["g", ":", ".", ""])
 }
 
-impl FromStr for Crash {
+impl FromStr for CrashSpec {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -225,7 +225,7 @@ impl FromStr for Crash {
             .next()
             .and_then(|at| at.parse().ok())
             .ok_or_else(bad)?;
-        let mut crash = Crash::kill(profile, at);
+        let mut crash = CrashSpec::kill(profile, at);
         for word in write_backs {
             let write_back = parse_write_back(word).ok_or_else(bad)?;
             crash.add_write_back(write_back).ok_or_else(bad)?;
@@ -325,11 +325,11 @@ mod tests {
             effects in btree_set((0..5usize, any_part()), 0..40),
             lost_events in btree_set(0..5usize, 0..3),
         ) {
-            let mut crash = Crash { lost_events, ..Crash::kill(profile, at) };
+            let mut crash = CrashSpec { lost_events, ..CrashSpec::kill(profile, at) };
             for (event, part) in effects {
                 crash.add(EventEffect { event, part });
             }
-            prop_assert_eq!(crash.to_string().parse::<Crash>(), Ok(crash));
+            prop_assert_eq!(crash.to_string().parse::<CrashSpec>(), Ok(crash));
         }
     }
 
@@ -337,7 +337,7 @@ mod tests {
     fn a_crash_is_read_as_it_was_written() {
         #[track_caller]
         fn check(text: &str) {
-            let crash: Crash = text.parse().unwrap();
+            let crash: CrashSpec = text.parse().unwrap();
             assert_eq!(crash.to_string(), text);
         }
         check("57");
@@ -365,7 +365,7 @@ mod tests {
             "57-12d0:4294967295",
             "57-12é1",
         ] {
-            assert!(wrong.parse::<Crash>().is_err(), "{wrong}");
+            assert!(wrong.parse::<CrashSpec>().is_err(), "{wrong}");
         }
     }
 }

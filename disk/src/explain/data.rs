@@ -14,11 +14,11 @@ use super::fates::{EventFate, fates};
 use super::file_changes::file_changes;
 use super::finding::Finding;
 use super::teller::Teller;
-use super::text::Report;
+use super::text::FindingsText;
 use super::timeline::ReplayedDisk;
 use crate::recording::{Op, named, short};
 
-impl Report<'_> {
+impl FindingsText<'_> {
     /// All events, the places in the source that they came from, and each finding: in plain words,
     /// and with what its crash did to the operations and to the files.
     ///

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::OnceLock;
 
-use super::crash::{Crash, EventEffect, TARGETS, WriteBack};
+use super::crash::{CrashSpec, EventEffect, TARGETS, WriteBack};
 use super::rewrites::Rewrites;
 use crate::disk::{Part, Volume};
 use crate::recording::{FileId, Op, Outline, OutlineStep, Recording, SyncScope};
@@ -61,7 +61,7 @@ impl<'a> Events<'a> {
     }
 
     /// The events of the last step before a crash. No sync can come in the middle of them.
-    pub fn last_step(&self, crash: &Crash) -> Range<usize> {
+    pub fn last_step(&self, crash: &CrashSpec) -> Range<usize> {
         let Some(last) = crash.at.checked_sub(1) else {
             return 0..0;
         };
@@ -69,7 +69,7 @@ impl<'a> Events<'a> {
     }
 
     /// Whether the crash keeps everything before its last step.
-    pub fn is_within_last_step(&self, crash: &Crash) -> bool {
+    pub fn is_within_last_step(&self, crash: &CrashSpec) -> bool {
         let start = self.last_step(crash).start;
         crash.damage().all(|effect| effect.event >= start)
     }
@@ -84,7 +84,7 @@ impl<'a> Events<'a> {
 
     /// Whether `effect` is a sector that `crash` keeps from a later write. Its loss does not show
     /// then, because a sector is written as a whole.
-    pub fn is_overwritten(&self, effect: EventEffect, crash: &Crash) -> bool {
+    pub fn is_overwritten(&self, effect: EventEffect, crash: &CrashSpec) -> bool {
         let sectors = |event| {
             let (file, bytes) = self.written(event)?;
             Some((file, bytes.start / SECTOR..bytes.end.div_ceil(SECTOR)))

@@ -5,7 +5,7 @@ use std::io;
 
 use super::damage::HALF_WRITTEN;
 use super::fates::{EventFate, fates};
-use super::finding::{Finding, Kind};
+use super::finding::{Finding, FindingKind};
 use super::teller::Teller;
 use super::timeline::ReplayedDisk;
 use crate::diagnostic::EvidenceLine;
@@ -94,7 +94,7 @@ impl Teller<'_> {
             _ if end >= self.recording.events.len() => {
                 EvidenceLine::new("...", "any later crash fails too")
             }
-            Kind::InPlace => self.line(end, "not reached"),
+            FindingKind::InPlace => self.line(end, "not reached"),
             _ => self.line(end, "not reached; a kill after this is harmless"),
         }));
         lines

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::checker::Verdict;
-use super::crash::{Crash, EventEffect, FailedState, StateKey};
+use super::crash::{CrashSpec, EventEffect, FailedState, StateKey};
 use super::events::Events;
 use super::timeline::ReplayedDisk;
 use super::verdicts::Verdicts;
@@ -29,7 +29,7 @@ pub(super) struct Excused<'a> {
     /// check's message. A power cut there would show nothing new.
     kills: BTreeMap<usize, String>,
     /// The losses that fail by themselves, by their first event. Each has what was acknowledged.
-    harmful: BTreeMap<usize, Vec<(Crash, usize)>>,
+    harmful: BTreeMap<usize, Vec<(CrashSpec, usize)>>,
     counts: BTreeMap<Likeness, usize>,
 }
 
@@ -63,7 +63,7 @@ impl<'a> Excused<'a> {
     }
 
     /// Whether this very loss is known to fail by itself.
-    fn has_loss(&self, crash: &Crash) -> bool {
+    fn has_loss(&self, crash: &CrashSpec) -> bool {
         let first = crash.damaged_events().pop_first();
         let known = first.and_then(|first| self.harmful.get(&first));
         known.is_some_and(|known| known.iter().any(|(loss, _)| loss == crash))
@@ -145,14 +145,14 @@ impl<'a> Excused<'a> {
     }
 
     /// The failure after this crash, unless it has a loss that is already known to fail by itself.
-    pub fn new_failure_of(&self, moment: &ReplayedDisk, crash: &Crash) -> Option<FailedState> {
+    pub fn new_failure_of(&self, moment: &ReplayedDisk, crash: &CrashSpec) -> Option<FailedState> {
         let failure = self.verdicts.failure_of(moment, crash)?;
         (!self.has_harmful_loss(moment, &failure)).then_some(failure)
     }
 
     /// Whether the failure belongs to a known one that no sync prevents. A sync might prevent this
     /// state, but a crash in the same update would still fail.
-    pub fn is_part_of_known(&self, crash: &Crash, blamed: &[EventEffect]) -> bool {
+    pub fn is_part_of_known(&self, crash: &CrashSpec, blamed: &[EventEffect]) -> bool {
         if self.is_in_kill_window(crash.at) || self.has_loss(crash) {
             return true;
         }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use super::crash::Crash;
+use super::crash::CrashSpec;
 use super::events::{SECTOR, changes_content};
 use super::timeline::ReplayedDisk;
 use crate::disk::{Kind, Part, SimFs};
@@ -32,7 +32,7 @@ struct SeenFile {
 /// leaves of `before`.
 pub(super) fn fates(
     recording: &Recording,
-    crash: &Crash,
+    crash: &CrashSpec,
     before: &ReplayedDisk,
     after: &SimFs,
 ) -> io::Result<BTreeMap<usize, EventFate>> {
@@ -72,7 +72,7 @@ pub(super) fn fates(
 }
 
 /// The fates according to the crash's own list.
-fn asked_for(crash: &Crash, before: &ReplayedDisk) -> BTreeMap<usize, EventFate> {
+fn asked_for(crash: &CrashSpec, before: &ReplayedDisk) -> BTreeMap<usize, EventFate> {
     let mut events: BTreeMap<usize, BTreeSet<(Part, bool)>> = BTreeMap::new();
     for effect in before.pending() {
         // Garbage that shows means that the sector's data is lost. Otherwise it says nothing.

@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use super::cause::{Cause, Reason};
-use super::crash::Crash;
+use super::crash::CrashSpec;
 use super::damage::{Loss, losses};
 use super::events::{Events, changes_content, changes_name, parent};
 use super::timeline::{Syncs, Timeline};
@@ -21,7 +21,7 @@ const LATE_SYNC_WINDOW: usize = 5_000;
 /// One cause of failures after a crash.
 #[derive(Debug, Clone)]
 pub struct Finding {
-    pub kind: Kind,
+    pub kind: FindingKind,
     /// The checker's message.
     pub says: String,
     /// Other messages of the checker about failures with the same cause.
@@ -55,14 +55,14 @@ pub struct Finding {
     /// The kind of filesystem on which it was found.
     pub profile: Profile,
     /// The crash that reproduces it on `profile`. `says`, `lost` and `fatal` describe this one.
-    pub crash: Crash,
+    pub crash: CrashSpec,
     /// The same as `crash`: each failure is shrunk before it is reported.
-    pub smallest: Crash,
+    pub smallest: CrashSpec,
 }
 
 /// What has to change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
+pub enum FindingKind {
     /// A sync has to be added.
     MissingSync,
     /// The check does not accept a write of which only a part has persisted.
@@ -73,13 +73,13 @@ pub enum Kind {
     Logic,
 }
 
-impl Kind {
+impl FindingKind {
     pub fn as_str(self) -> &'static str {
         match self {
-            Kind::MissingSync => "missing-sync",
-            Kind::Torn => "torn",
-            Kind::InPlace => "in-place",
-            Kind::Logic => "logic",
+            FindingKind::MissingSync => "missing-sync",
+            FindingKind::Torn => "torn",
+            FindingKind::InPlace => "in-place",
+            FindingKind::Logic => "logic",
         }
     }
 }
@@ -99,7 +99,7 @@ pub struct Missing {
 }
 
 impl Finding {
-    /// [`Kind::as_str`], or `unexplained`.
+    /// [`FindingKind::as_str`], or `unexplained`.
     pub fn kind_name(&self) -> &'static str {
         if self.unexplained {
             "unexplained"
@@ -190,10 +190,10 @@ impl Finding {
         }
         Ok(Finding {
             kind: match cause.reason {
-                Reason::OneSyncMissing | Reason::SyncsMissing => Kind::MissingSync,
-                Reason::Torn => Kind::Torn,
-                Reason::InPlace => Kind::InPlace,
-                Reason::NothingLost | Reason::BetweenPages | Reason::Unknown => Kind::Logic,
+                Reason::OneSyncMissing | Reason::SyncsMissing => FindingKind::MissingSync,
+                Reason::Torn => FindingKind::Torn,
+                Reason::InPlace => FindingKind::InPlace,
+                Reason::NothingLost | Reason::BetweenPages | Reason::Unknown => FindingKind::Logic,
             },
             lost: losses(events, &cause)?,
             kill: cause.smallest.crash.is_kill(),

@@ -6,11 +6,11 @@ use std::io;
 
 use super::checker::{CheckError, CheckRequest, SearchError, StateChecker, Verdict};
 use super::entries::{destination, is_within};
-use super::finding::{Finding, Kind, Missing};
+use super::finding::{Finding, FindingKind, Missing};
 use super::outcome::{SearchOutcome, search_recording};
 use super::replacement::{Replaced, replaced};
 use super::rewrites::{Rewrite, Rewrites};
-use super::{Crash, Explained, Options, Progress};
+use super::{CrashSpec, Explained, Options, Progress};
 use crate::disk::{self, Profile};
 use crate::recording::{FileNames, Op, Outline, Recording, finished, role};
 
@@ -19,7 +19,7 @@ pub struct Fixes {
     /// The search with all fixes in place.
     pub(super) verified: Option<Verified>,
     /// The crash of the one finding about rewrites, and all of these.
-    pub(super) rewritten: Option<(Crash, Rewrites)>,
+    pub(super) rewritten: Option<(CrashSpec, Rewrites)>,
     pub(super) replacement: Trial,
     /// Only a shard of the search was repeated.
     pub(super) is_shard: bool,
@@ -48,7 +48,8 @@ pub(super) enum Trial {
 impl Fixes {
     /// The missing syncs, if the search on `profile` has verified them.
     pub fn of_syncs(explained: &Explained, profile: Profile) -> Self {
-        let is_rest = |found: &Finding| found.profile == profile && found.kind != Kind::MissingSync;
+        let is_rest =
+            |found: &Finding| found.profile == profile && found.kind != FindingKind::MissingSync;
         let verified = explained.proof.map(|proof| Verified {
             profile,
             states: proof.states,
@@ -100,7 +101,7 @@ impl Fixes {
             Err(failure) => failure,
         };
         // Without the proof, nothing says that it is a mistake to write a new file under its name.
-        if example.kind == Kind::InPlace || matches!(fixes.replacement, Trial::Passed) {
+        if example.kind == FindingKind::InPlace || matches!(fixes.replacement, Trial::Passed) {
             fixes.rewritten = Some((example.crash, rewrites));
         }
         fixes
@@ -126,17 +127,20 @@ fn failing_rewrites(
     outcome: &SearchOutcome,
 ) -> Option<(Finding, Rewrites)> {
     let mut findings = Vec::from_iter(&outcome.explained.findings);
-    findings.retain(|it| it.profile == profile && it.kind != Kind::MissingSync && !it.unexplained);
+    findings.retain(|it| {
+        it.profile == profile && it.kind != FindingKind::MissingSync && !it.unexplained
+    });
     let rewrites = findings.first().map(|_| Rewrites::of(recording))?;
     let is_whole = |it: &&Rewrite| it.has_data && (it.replaces || !it.is_continued);
     let rewrite_of = |found: &Finding| rewrites.of_finding(recording, found).filter(is_whole);
     // A lock file does harm even when it is complete.
     let ends_within = |end| rewrites.with_event(end).is_some_and(|it| it.has_data);
-    findings.retain(|it| it.kind == Kind::InPlace || it.harmless_after.is_none_or(ends_within));
+    findings
+        .retain(|it| it.kind == FindingKind::InPlace || it.harmless_after.is_none_or(ends_within));
     findings.retain(|found| rewrite_of(found).is_some());
     let example = findings
         .iter()
-        .min_by_key(|it| (it.kind != Kind::InPlace, !it.kill))?;
+        .min_by_key(|it| (it.kind != FindingKind::InPlace, !it.kill))?;
     let paths = findings.iter().filter_map(|it| Some(&rewrite_of(it)?.path));
     let roles = BTreeSet::from_iter(paths.chain(&outcome.rewritten).map(|path| role(path)));
     let has_failed = |it: &&Rewrite| roles.contains(&role(&it.path));
@@ -185,7 +189,7 @@ impl ReplacementTrial<'_> {
         if second.is_stopped && rest.iter().all(|it| it.unexplained || is_reported(it)) {
             return Err(Trial::Stopped);
         }
-        let lacks_sync = |found: &Finding| found.kind == Kind::MissingSync;
+        let lacks_sync = |found: &Finding| found.kind == FindingKind::MissingSync;
         let is_unproved = rest.iter().any(lacks_sync) && second.explained.proof.is_none();
         if is_unproved || rest.len() >= first.findings.len() || !rest.iter().all(is_reported) {
             return Err(Trial::Failed);

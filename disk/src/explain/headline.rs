@@ -1,7 +1,7 @@
 //! Puts a finding into sentences: its title, and for the HTML report why the files are damaged.
 
 use super::damage::{BACK, OLD};
-use super::finding::{Finding, Kind, Missing};
+use super::finding::{Finding, FindingKind, Missing};
 use super::teller::Teller;
 use crate::numbers::plural;
 use crate::recording::{Op, named, quoted};
@@ -48,7 +48,7 @@ impl Teller<'_> {
             let op = self.recording.events.get(end).map(|event| &event.op);
             matches!(op, Some(Op::Write { .. })) && self.outline.steps[end].path == *path
         };
-        if found.kind != Kind::InPlace && !found.harmless_after.is_some_and(ends_in_write) {
+        if found.kind != FindingKind::InPlace && !found.harmless_after.is_some_and(ends_in_write) {
             return None;
         }
         Some(match self.fatal_op(found)? {
@@ -71,9 +71,11 @@ impl Teller<'_> {
     pub fn why(&self, found: &Finding) -> String {
         let last = self.refer_to_fatal(found);
         match (found.kind, found.missing.first(), found.fatal) {
-            (Kind::MissingSync, Some(missing), Some(fatal)) => self.why_unsynced(missing, fatal),
+            (FindingKind::MissingSync, Some(missing), Some(fatal)) => {
+                self.why_unsynced(missing, fatal)
+            }
             _ if found.kill => format!("It is enough that the process dies right after {last}."),
-            (Kind::Torn | Kind::InPlace, _, fatal) if is_lost(found, fatal) => {
+            (FindingKind::Torn | FindingKind::InPlace, _, fatal) if is_lost(found, fatal) => {
                 format!("The power failed during {last}, and only a part of it reached the disk.")
             }
             _ => format!("The power failed right after {last}."),

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::io;
 
 use super::cause::{Cause, needs_on};
-use super::crash::{Crash, EventEffect};
+use super::crash::{CrashSpec, EventEffect};
 use super::events::Events;
 use super::places::{Need, syncs_for};
 use super::timeline::{ReplayedDisk, Syncs};
@@ -65,10 +65,10 @@ fn reported_syncs(events: &Events<'_>, causes: &[Cause], profile: Profile) -> Sy
 }
 
 /// A crash at this moment of the chosen disk that does the harm of the cause, if that disk has one.
-fn same_loss(events: &Events<'_>, moment: &ReplayedDisk, cause: &Cause) -> Option<Crash> {
+fn same_loss(events: &Events<'_>, moment: &ReplayedDisk, cause: &Cause) -> Option<CrashSpec> {
     let mut predictor = moment.predictor();
     if !cause.is_missing_sync() {
-        let crash = Crash {
+        let crash = CrashSpec {
             profile: moment.kill().profile,
             ..cause.smallest.crash.clone()
         };

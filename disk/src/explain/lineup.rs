@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use super::checker::Verdict;
-use super::crash::{Crash, EventEffect, FailedState, StateKey};
+use super::crash::{CrashSpec, EventEffect, FailedState, StateKey};
 use super::states::{Cap, Choices};
 use super::timeline::{Predictor, ReplayedDisk};
 use super::verdicts::Verdicts;
@@ -69,7 +69,7 @@ impl Candidate {
         &self.point.moment
     }
 
-    pub fn crash(&self) -> Crash {
+    pub fn crash(&self) -> CrashSpec {
         self.moment().crash_of(&self.point.effects, &self.kept)
     }
 

@@ -6,7 +6,7 @@ use std::io;
 use std::ops::ControlFlow;
 
 use super::cause::{Cause, Reason, SyncCandidate};
-use super::crash::{Crash, EventEffect};
+use super::crash::{CrashSpec, EventEffect};
 use super::events::Events;
 use super::excused::Excused;
 use super::places::{Need, needs_between_pages, needs_everywhere, syncs_for};
@@ -76,7 +76,7 @@ impl<'t> SyncTrial<'t> {
         let file = |effect: &EventEffect| self.events.op(effect.event).file();
         let names = cause.blamed.iter().filter(|it| it.part == Part::Name);
         let files = BTreeSet::from_iter(names.filter_map(file));
-        let Crash { profile, at, .. } = cause.smallest.crash;
+        let CrashSpec { profile, at, .. } = cause.smallest.crash;
         if files.is_empty() || !profile.sync_persists_name {
             return Ok(Vec::new());
         }
@@ -165,7 +165,7 @@ impl<'t> SyncTrial<'t> {
 
     /// Whether it is shown that these crashes, all at one moment, do no new harm once the syncs of
     /// `extra` are added.
-    fn prevents(&self, extra: &[Need], crashes: &[Crash]) -> io::Result<bool> {
+    fn prevents(&self, extra: &[Need], crashes: &[CrashSpec]) -> io::Result<bool> {
         let syncs = syncs_for(self.known.iter().chain(extra));
         // Syncs that are in place already would have prevented the failure.
         if self.verdicts.is_stopped() || syncs == syncs_for(self.known) {
@@ -214,7 +214,7 @@ impl<'t> SyncTrial<'t> {
         needs.retain(|need| need.before > fatal);
         // Neither may any other page do harm when it is lost alone: then one sync is not enough.
         let mut crashes = vec![smallest.crash.clone()];
-        crashes.extend(pages.map(|page| Crash {
+        crashes.extend(pages.map(|page| CrashSpec {
             lost_events: BTreeSet::from([page]),
             ..before_crash.kill()
         }));

@@ -96,17 +96,17 @@ use crate::shard::Shard;
 pub use checker::{CheckError, CheckRequest, SearchError, StateChecker, Verdict};
 pub use checkpoint::Checkpoint;
 pub use coverage::{Coverage, GapClass};
-pub use crash::{Crash, EventEffect};
+pub use crash::{CrashSpec, EventEffect};
 pub use damage::Loss;
 pub use entries::{destination, is_within};
-pub use finding::{Finding, Kind, Missing};
+pub use finding::{Finding, FindingKind, Missing};
 pub use fixes::Fixes;
 pub use outcome::{SearchOutcome, explain, resume_search, search_recording, suppressed_images};
 pub use quotes::kind_of;
 pub use remedy::{Remedy, is_named_like_a_lock};
 pub use replacement::abandoned_rewrite;
 pub use teller::user_frame;
-pub use text::{Report, groups};
+pub use text::{FindingsText, groups};
 pub use timeline::{CrashState, pending_before};
 
 /// Checks the files that a crash left, for [`explain`]. See also [`StateChecker`].
@@ -198,7 +198,7 @@ pub struct Explained {
     /// Set if the check is flaky: the message for a state that failed once and then passed.
     pub flaky: Option<String>,
     /// States that passed the check, each with the number of promises made before its crash.
-    pub sound: Vec<(Crash, usize)>,
+    pub sound: Vec<(CrashSpec, usize)>,
     /// The passes that were begun, each with how much of it was searched.
     pub passes: Vec<Pass>,
     /// What was searched with all missing syncs in place, if any are missing. It is about the

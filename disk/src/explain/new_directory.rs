@@ -2,7 +2,7 @@
 //! files. Each file has its own call site, and so its own finding.
 
 use super::entries::is_within;
-use super::finding::{Finding, Kind};
+use super::finding::{Finding, FindingKind};
 use crate::disk::Profile;
 use crate::recording::{Op, Outline, Recording, role};
 
@@ -59,7 +59,7 @@ fn directory_of<'r>(
     found: &Finding,
 ) -> Option<&'r str> {
     let missing = found.missing.first()?;
-    if found.kind != Kind::MissingSync || found.sync_count() > 1 || missing.pages {
+    if found.kind != FindingKind::MissingSync || found.sync_count() > 1 || missing.pages {
         return None;
     }
     let changed = match &recording.events[missing.after].op {

@@ -7,19 +7,19 @@
 use std::io;
 
 use super::cause::Cause;
-use super::crash::{Crash, TARGETS, WriteBack};
+use super::crash::{CrashSpec, TARGETS, WriteBack};
 use super::events::Events;
 use super::timeline::{ReplayedDisk, Syncs, Timeline};
 use crate::disk::Part;
 use crate::recording::SyncScope;
 
-pub(super) fn replayable(events: &Events<'_>, cause: &Cause) -> io::Result<Crash> {
+pub(super) fn replayable(events: &Events<'_>, cause: &Cause) -> io::Result<CrashSpec> {
     let mut crash = cause.smallest.crash.clone();
     let mut syncs = Vec::from_iter(cause.found_with.iter().filter(|(at, _)| *at < crash.at));
     if syncs.is_empty() {
         return Ok(crash);
     }
-    let is_same = |crash: &Crash| -> io::Result<bool> {
+    let is_same = |crash: &CrashSpec| -> io::Result<bool> {
         let moment = ReplayedDisk::before(events.recording(), crash)?;
         Ok(moment.predictor().image(crash) == cause.smallest.state.image)
     };
@@ -50,7 +50,7 @@ pub(super) fn replayable(events: &Events<'_>, cause: &Cause) -> io::Result<Crash
 
 fn add_write_backs(
     events: &Events<'_>,
-    crash: &mut Crash,
+    crash: &mut CrashSpec,
     sync: &(usize, SyncScope),
 ) -> Option<()> {
     let (event, scope) = (sync.0, &sync.1);

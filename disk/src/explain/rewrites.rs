@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use super::entries::{Entries, EntryId, EntryKind, is_within};
 use super::events::{SECTOR, changes_content, changes_name};
-use super::finding::{Finding, Kind};
+use super::finding::{Finding, FindingKind};
 use super::sqlite::Databases;
 use crate::recording::{By, FileId, Node, Op, Outline, Recording};
 
@@ -197,7 +197,8 @@ impl Rewrites {
         let fatal = found.fatal?;
         let op = &recording.events[fatal].op;
         let mut earlier = self.all.iter().filter(|it| it.last() < fatal);
-        let discarded = || earlier.rfind(|it| found.kind == Kind::InPlace && it.is_on_backup(op));
+        let discarded =
+            || earlier.rfind(|it| found.kind == FindingKind::InPlace && it.is_on_backup(op));
         self.with_event(fatal).or_else(discarded)
     }
 }

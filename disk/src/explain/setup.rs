@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::crash::{Crash, FailedState};
+use super::crash::{CrashSpec, FailedState};
 use super::events::Events;
 use super::timeline::ReplayedDisk;
 use crate::disk::{Kind, SimFs};
@@ -74,7 +74,7 @@ impl Setup {
     }
 
     /// Whether the crash comes during the setup, or may undo a part of it.
-    pub fn is_touched_by(&self, crash: &Crash) -> bool {
+    pub fn is_touched_by(&self, crash: &CrashSpec) -> bool {
         crash.lost.first().map_or(crash.at, |effect| effect.event) < self.end
     }
 

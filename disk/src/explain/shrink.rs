@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::io;
 
 use super::cause::Cause;
-use super::crash::{Crash, EventEffect, FailedState};
+use super::crash::{CrashSpec, EventEffect, FailedState};
 use super::excused::Excused;
 use super::timeline::{ReplayedDisk, Syncs, Timeline};
 use super::walker::{Subject, Walker};
@@ -56,7 +56,12 @@ pub(super) fn smallest(
 
 impl Shrinker<'_> {
     /// Replaces `failure` if the smaller loss fails too.
-    fn try_smaller(&self, moment: &ReplayedDisk, less: &Crash, failure: &mut FailedState) -> bool {
+    fn try_smaller(
+        &self,
+        moment: &ReplayedDisk,
+        less: &CrashSpec,
+        failure: &mut FailedState,
+    ) -> bool {
         let smaller = self.excused.new_failure_of(moment, less);
         smaller.map(|smaller| *failure = smaller).is_some()
     }
@@ -82,7 +87,7 @@ impl Shrinker<'_> {
         let mut predictor = moment.predictor();
         let first =
             BTreeSet::from_iter(failure.crash.damaged_events().into_iter().take(EVENTS_MAX));
-        let mut keep_if_unseen = |is_kept: &dyn Fn(EventEffect, &Crash) -> bool| {
+        let mut keep_if_unseen = |is_kept: &dyn Fn(EventEffect, &CrashSpec) -> bool| {
             let less = failure.crash.keeping(|it| is_kept(it, &failure.crash));
             if less != failure.crash && predictor.image(&less) == failure.state.image {
                 failure.crash = less;
@@ -99,7 +104,7 @@ impl Shrinker<'_> {
     }
 
     /// The lost effects without which the check passes even on a disk that keeps no order.
-    fn blame(&self, crash: &Crash) -> io::Result<Vec<EventEffect>> {
+    fn blame(&self, crash: &CrashSpec) -> io::Result<Vec<EventEffect>> {
         let mut needed = crash.damaged_events();
         if needed.len() > 1 && crash.profile != self.subject.unordered.profile {
             let moment = self.subject.unordered.moment(self.syncs, crash.at)?;
@@ -190,7 +195,7 @@ impl Shrinker<'_> {
 }
 
 /// How many events are taken out of the loss at a time: first all, and at last one.
-fn chunk_sizes(crash: &Crash) -> impl Iterator<Item = usize> + use<> {
+fn chunk_sizes(crash: &CrashSpec) -> impl Iterator<Item = usize> + use<> {
     let all = crash.damaged_events().len().next_power_of_two();
     std::iter::successors(Some(all), |size| (*size > 1).then_some(size / 2))
 }

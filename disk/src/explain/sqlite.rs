@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::finding::{Finding, Kind};
+use super::finding::{Finding, FindingKind};
 use crate::recording::{FileId, FileNames, Node, Op, Recording};
 
 const MAGIC: &[u8] = b"SQLite format 3\0";
@@ -140,7 +140,7 @@ impl Databases {
 
     /// `all`: the findings of the same search.
     pub fn failure(&self, found: &Finding, all: &[Finding]) -> Option<SqliteFailure> {
-        let lacks_sync = found.kind == Kind::MissingSync;
+        let lacks_sync = found.kind == FindingKind::MissingSync;
         let mut events = Vec::from_iter(found.missing.iter().map(|it| it.after));
         events.extend(found.fatal.filter(|_| !lacks_sync && !found.unexplained));
         let database = self.by_event.get(events.first()?)?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::coverage::{Coverage, GapClass};
-use super::crash::{Crash, StateKey};
+use super::crash::{CrashSpec, StateKey};
 use super::lineup::Candidate;
 use super::setup::Suppression;
 
@@ -14,7 +14,7 @@ pub(super) struct Tally {
     acknowledgements: BTreeSet<usize>,
     /// The states that passed, if the caller wants them, and the crashes of the first ones.
     passed: BTreeSet<StateKey>,
-    sound: Vec<(Crash, usize)>,
+    sound: Vec<(CrashSpec, usize)>,
     suppressed: BTreeSet<StateKey>,
     has_undecided: bool,
     /// While a proof is under way: its states.
@@ -44,7 +44,7 @@ impl Tally {
     }
 
     /// The coverage, the crashes that passed, and the number of suppressed states.
-    pub fn finish(self, acknowledgements: usize) -> (Coverage, Vec<(Crash, usize)>, u64) {
+    pub fn finish(self, acknowledgements: usize) -> (Coverage, Vec<(CrashSpec, usize)>, u64) {
         let mut coverage = Coverage::new(acknowledgements, self.acknowledgements.into_iter());
         coverage.power_cut_states = self.power_cuts.len() as u64;
         if self.has_undecided {

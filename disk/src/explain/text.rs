@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::entries::{EntryKind, is_within};
-use super::finding::{Finding, Kind, Missing};
+use super::finding::{Finding, FindingKind, Missing};
 use super::fixes::{Fixes, Trial};
 use super::new_directory::NewDirectory;
 use super::patterns::{Edit, Pattern};
@@ -25,12 +25,12 @@ const NAMED_MAX: usize = 6;
 const ATTACHED: &str = "an attached database has its own setting, PRAGMA NAME.synchronous";
 
 /// All findings of one recording, as text. It has no proof of them, and so states no fix.
-pub struct Report<'a> {
+pub struct FindingsText<'a> {
     pub recording: &'a Recording,
     pub findings: &'a [Finding],
 }
 
-impl fmt::Display for Report<'_> {
+impl fmt::Display for FindingsText<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&render_all(
             Fixes::default().diagnostics(self.recording, self.findings),
@@ -72,7 +72,7 @@ impl Fixes {
             if let Some((pattern, path)) = own {
                 topic = pattern.topic;
                 // Which of SQLite's files was written last says nothing to its user.
-                if found.kind != Kind::MissingSync {
+                if found.kind != FindingKind::MissingSync {
                     let crash = if found.kill { "a crash" } else { "a power cut" };
                     it.title = format!("{crash} can leave the database {path} partly updated");
                 }
@@ -100,7 +100,7 @@ impl Fixes {
                 }
             } else if let Some(directory) = directories.iter().find(|it| it.has(index)) {
                 teller.add_syncs_of_directory(&mut it, directory, findings, self.has_fix(found));
-            } else if found.kind == Kind::MissingSync {
+            } else if found.kind == FindingKind::MissingSync {
                 teller.add_syncs(&mut it, found, self.has_fix(found));
             } else if !self.rewrites_of(found).is_empty() {
                 topic = self.add_rewrites(&mut it, &teller, found);
@@ -145,7 +145,7 @@ impl Fixes {
         let is_replaced =
             matches!(self.replacement, Trial::Passed) && !self.rewrites_of(found).is_empty();
         self.verified.is_some_and(|it| it.profile == found.profile)
-            && (found.kind == Kind::MissingSync || is_replaced)
+            && (found.kind == FindingKind::MissingSync || is_replaced)
     }
 
     /// `fixed`: how many findings have a fix. They were applied together. `is_setting`: this one
@@ -319,10 +319,10 @@ impl Teller<'_> {
         // than a power cut.
         let (rank, label) = match found.kind {
             _ if found.unexplained => (5, "crash bug"),
-            Kind::InPlace => (0, "data loss"),
-            Kind::MissingSync if found.missing.iter().all(is_print) => (4, "data loss"),
-            Kind::MissingSync => (1, "data loss"),
-            Kind::Torn | Kind::Logic => (if found.kill { 2 } else { 3 }, "crash bug"),
+            FindingKind::InPlace => (0, "data loss"),
+            FindingKind::MissingSync if found.missing.iter().all(is_print) => (4, "data loss"),
+            FindingKind::MissingSync => (1, "data loss"),
+            FindingKind::Torn | FindingKind::Logic => (if found.kill { 2 } else { 3 }, "crash bug"),
         };
         let origin = subject(found).map(|event| Origin::of_event(self.recording, event));
         let mut it = Diagnostic {
@@ -437,13 +437,13 @@ impl Teller<'_> {
 
     /// For a failure that no sync prevents.
     fn remedy(&self, found: &Finding) -> Option<Remedy<'_>> {
-        if found.kind == Kind::MissingSync || found.unexplained {
+        if found.kind == FindingKind::MissingSync || found.unexplained {
             return None;
         }
         let event = found.lost.last().map(|loss| loss.event).or(found.fatal)?;
         let step = &self.outline.steps[event];
         let is_write = matches!(self.recording.events[event].op, Op::Write { .. });
-        if found.kind == Kind::Torn && is_write && !step.in_place {
+        if found.kind == FindingKind::Torn && is_write && !step.in_place {
             return Some(Remedy::for_torn_append(&step.path));
         }
         Remedy::for_lock(&step.path)
@@ -473,12 +473,12 @@ impl Teller<'_> {
 
     pub(super) fn topic(&self, found: &Finding) -> Topic {
         match found.kind {
-            Kind::MissingSync => Topic::MissingSyncs,
+            FindingKind::MissingSync => Topic::MissingSyncs,
             _ if found.crash.damage().any(|it| it.part.is_garbage()) => Topic::StaleData,
             _ if self.is_between_pages(found) => Topic::MemoryMaps,
-            Kind::Torn => Topic::TornWrites,
-            Kind::InPlace => Topic::InPlace,
-            Kind::Logic => Topic::UnsafeSteps,
+            FindingKind::Torn => Topic::TornWrites,
+            FindingKind::InPlace => Topic::InPlace,
+            FindingKind::Logic => Topic::UnsafeSteps,
         }
     }
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::ops::{ControlFlow, Range};
 
-use super::crash::{Crash, EventEffect};
+use super::crash::{CrashSpec, EventEffect};
 use super::events::Events;
 use crate::disk::{CrashPredictor, Fates, Keep, Part, Profile, SimFs, Unit};
 use crate::recording::{Op, Player, Recording, SyncScope, prepare};
@@ -169,7 +169,7 @@ impl CrashState {
     /// # Errors
     ///
     /// If the recording can't be played, or ends before the crash.
-    pub fn of(recording: &Recording, crash: &Crash) -> io::Result<Self> {
+    pub fn of(recording: &Recording, crash: &CrashSpec) -> io::Result<Self> {
         let moment = ReplayedDisk::before(recording, crash)?;
         Ok(CrashState {
             disk: moment.crashed(crash),
@@ -180,7 +180,7 @@ impl CrashState {
 
 impl ReplayedDisk {
     /// The disk right before the crash that an ID names.
-    pub fn before(recording: &Recording, crash: &Crash) -> io::Result<Self> {
+    pub fn before(recording: &Recording, crash: &CrashSpec) -> io::Result<Self> {
         let events = LazyCell::new(|| Events::of(recording));
         let sync_of = |it| events.sync_of(it).filter(|(before, _)| *before < crash.at);
         let syncs = crash.write_backs().map(sync_of).collect::<Option<Syncs>>();
@@ -188,12 +188,12 @@ impl ReplayedDisk {
         Timeline::new(recording, crash.profile)?.moment(&syncs.ok_or_else(misfit)?, crash.at)
     }
 
-    pub fn kill(&self) -> Crash {
-        Crash::kill(self.profile, self.at)
+    pub fn kill(&self) -> CrashSpec {
+        CrashSpec::kill(self.profile, self.at)
     }
 
     /// The crash that keeps each of the pending effects whose `kept` is true.
-    pub fn crash_of(&self, effects: &[EventEffect], kept: &[bool]) -> Crash {
+    pub fn crash_of(&self, effects: &[EventEffect], kept: &[bool]) -> CrashSpec {
         let mut crash = self.kill();
         for (effect, kept) in effects.iter().zip(kept) {
             // Garbage, a new sector that shows the old bytes of its block, goes wrong if kept.
@@ -244,7 +244,7 @@ impl ReplayedDisk {
 
     /// A crash from another profile, for the unordered disk. That one has more lengths from the
     /// middle of a write, which are lost with its last one.
-    pub fn with_all_lengths(&self, crash: &Crash) -> Crash {
+    pub fn with_all_lengths(&self, crash: &CrashSpec) -> CrashSpec {
         let (mut loss, part) = (crash.clone(), Part::Size);
         for effect in self.pending() {
             if matches!(effect.part, Part::PartialSize(_))
@@ -257,7 +257,7 @@ impl ReplayedDisk {
     }
 
     /// What this crash really loses, once the profile's rules have added what must persist.
-    pub fn resolved(&self, crash: &Crash) -> Crash {
+    pub fn resolved(&self, crash: &CrashSpec) -> CrashSpec {
         let predictor = self.predictor();
         let fates = Fates::Explicit(predictor.keep(crash));
         let kept = self.disk.fork().power_cut(&fates).keep;
@@ -266,7 +266,7 @@ impl ReplayedDisk {
     }
 
     /// The disk after this crash.
-    pub fn crashed(&self, crash: &Crash) -> SimFs {
+    pub fn crashed(&self, crash: &CrashSpec) -> SimFs {
         self.crashed_keeping(self.predictor().keep(crash))
     }
 
@@ -286,24 +286,24 @@ pub(super) struct Predictor {
 }
 
 impl Predictor {
-    fn kept(&self, crash: &Crash) -> Vec<bool> {
+    fn kept(&self, crash: &CrashSpec) -> Vec<bool> {
         let effects = self.effects.iter();
         effects.map(|effect| crash.keeps(*effect)).collect()
     }
 
     /// The hash of the image that this crash leaves.
-    pub fn image(&mut self, crash: &Crash) -> u64 {
+    pub fn image(&mut self, crash: &CrashSpec) -> u64 {
         let kept = self.kept(crash);
         self.disk.hash(&kept)
     }
 
     /// The crash in the form that the disk takes.
-    pub fn keep(&self, crash: &Crash) -> Keep {
+    pub fn keep(&self, crash: &CrashSpec) -> Keep {
         self.disk.keep(&self.kept(crash))
     }
 }
 
 /// What a power cut may lose at the moment of this crash.
-pub fn pending_before(recording: &Recording, crash: &Crash) -> io::Result<Vec<EventEffect>> {
+pub fn pending_before(recording: &Recording, crash: &CrashSpec) -> io::Result<Vec<EventEffect>> {
     Ok(ReplayedDisk::before(recording, crash)?.pending())
 }

@@ -11,7 +11,7 @@ use std::rc::Rc;
 use super::Progress;
 use super::checker::{CheckError, SearchError, Verdict};
 use super::checkpoint::Checkpoint;
-use super::crash::{Crash, FailedState, StateKey};
+use super::crash::{CrashSpec, FailedState, StateKey};
 use super::events::Events;
 use super::setup::{Setup, Suppression};
 use super::timeline::{ReplayedDisk, Syncs, Timeline};
@@ -143,7 +143,11 @@ impl<'a> Verdicts<'a> {
     }
 
     /// The state that a crash leaves, and the verdict on it.
-    pub fn check_crash(&self, moment: &ReplayedDisk, crash: &Crash) -> (StateKey, Option<Verdict>) {
+    pub fn check_crash(
+        &self,
+        moment: &ReplayedDisk,
+        crash: &CrashSpec,
+    ) -> (StateKey, Option<Verdict>) {
         let mut predictor = moment.predictor();
         let state = self.key(moment, predictor.image(crash));
         let is_new = !self.has(&state);
@@ -152,7 +156,7 @@ impl<'a> Verdicts<'a> {
     }
 
     /// The failure after this crash, if there is one that counts.
-    pub fn failure_of(&self, moment: &ReplayedDisk, crash: &Crash) -> Option<FailedState> {
+    pub fn failure_of(&self, moment: &ReplayedDisk, crash: &CrashSpec) -> Option<FailedState> {
         let (state, Some(Verdict::Fail(message))) = self.check_crash(moment, crash) else {
             return None;
         };

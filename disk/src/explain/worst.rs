@@ -7,7 +7,6 @@ use std::io;
 use super::cause::{Cause, Reason};
 use super::timeline::{Syncs, Timeline};
 use super::walker::Subject;
-use crate::disk::entries_at;
 use crate::disk::{Kind, Part, SimFs};
 use crate::recording::Op;
 
@@ -40,7 +39,7 @@ pub(super) fn with_data_lost(subject: Subject<'_>, cause: &Cause) -> io::Result<
     {
         let kinds = versions
             .iter()
-            .flat_map(|it| entries_at(&it.disk, &path).into_iter().next());
+            .flat_map(|it| it.disk.entries_at(&path).into_iter().next());
         let kinds = Vec::from_iter(kinds.map(|it| it.kind));
         let [Kind::File { len: 1.., .. }, _] = kinds[..] else {
             continue;

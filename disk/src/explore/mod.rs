@@ -22,6 +22,6 @@ pub use own::{
     Acks, ExcusedRuns, Explore, Explored, ExploredSchedules, Failure, Inconsistent, Outcome,
     launcher,
 };
-pub use point::{CrashKind, Op, Place, Point, RecoveryRun, Trail};
+pub use point::{CrashKind, Place, Point, PointOp, RecoveryRun, Trail};
 pub use search::Counts;
 pub use search::{Bounds, FailedRecovery, SearchResult, SystemUnderTest, search};

@@ -76,12 +76,12 @@ pub struct Place {
     /// 0: after the last one.
     pub nth: u64,
     /// That operation, if it is known.
-    pub op: Option<Op>,
+    pub op: Option<PointOp>,
 }
 
 /// A mutating operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Op {
+pub struct PointOp {
     pub kind: OpKind,
     pub path: Arc<str>,
     pub to: Option<Arc<str>>,
@@ -89,7 +89,7 @@ pub struct Op {
 
 impl Place {
     pub fn of(step: usize, nth: u64, capture: &Capture) -> Self {
-        let op = Op {
+        let op = PointOp {
             kind: capture.kind,
             path: capture.path.clone(),
             to: capture.to.clone(),

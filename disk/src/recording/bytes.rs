@@ -58,11 +58,6 @@ impl Recording {
         (self.spilled_len() + self.data.len()) as u64
     }
 
-    /// The written bytes that are in memory.
-    pub fn written(&self) -> &[u8] {
-        &self.data
-    }
-
     /// Adds bytes, and returns the range by which an event can refer to them.
     pub fn push_bytes(&mut self, bytes: &[u8]) -> Range<usize> {
         let start = self.spilled_len() + self.data.len();

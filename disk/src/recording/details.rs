@@ -116,17 +116,6 @@ impl Recording {
         &self.details[..self.details.partition_point(|detail| detail.at() <= events)]
     }
 
-    /// Replaces the details, and turns [`Recording::auto_da_alloc`] on.
-    pub fn set_details(&mut self, details: &[Detail]) {
-        self.details = details.to_vec();
-        self.auto_da_alloc = true;
-    }
-
-    /// Removes the details and returns them.
-    pub fn take_details(&mut self) -> Vec<Detail> {
-        std::mem::take(&mut self.details)
-    }
-
     /// Where the program saw the recorded directory, if the recording says so.
     pub fn directory(&self) -> Option<PathBuf> {
         let mut initial = self.details_until(0).iter();

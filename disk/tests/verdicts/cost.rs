@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use afterimage_disk::disk::{Profile, SimFs};
 use afterimage_disk::explain::{
-    CheckError, CheckRequest, Explained, Kind, Options, Progress, SearchError, StateChecker,
+    CheckError, CheckRequest, Explained, FindingKind, Options, Progress, SearchError, StateChecker,
     Verdict, search_recording,
 };
 use afterimage_disk::explore::Level;
@@ -170,7 +170,10 @@ fn a_torn_page_is_found_in_100_checks() {
         page[600] == page[3000] && has_rows(disk, acks)
     };
     let found = within(100, &recording, &is_whole).findings.remove(0);
-    assert_eq!((found.kind, found.unexplained), (Kind::InPlace, false));
+    assert_eq!(
+        (found.kind, found.unexplained),
+        (FindingKind::InPlace, false)
+    );
 }
 
 #[test]

@@ -2,8 +2,8 @@
 
 use afterimage_disk::disk::{Profile, SimFs};
 use afterimage_disk::explain::{
-    CheckError, CheckRequest, Coverage, CrashState, Kind, Options, Report, SearchError,
-    SearchOutcome, StateChecker, Verdict, search_recording,
+    CheckError, CheckRequest, Coverage, CrashState, FindingKind, FindingsText, Options,
+    SearchError, SearchOutcome, StateChecker, Verdict, search_recording,
 };
 use afterimage_disk::explore::Level;
 use afterimage_disk::fs::FsExt;
@@ -23,7 +23,7 @@ fn search(program: &Program, passes: Passes<'_>) -> (SearchOutcome, String) {
     let recording = &program.recording;
     let outcome = Check::new(passes).search(recording, Options::default());
     let findings = &outcome.explained.findings;
-    let text = Report {
+    let text = FindingsText {
         recording,
         findings,
     }
@@ -186,7 +186,7 @@ fn loads_record(disk: &SimFs, acks: usize) -> bool {
 fn no_sync_is_advised_within_a_record_that_tears_anyway() {
     let (outcome, text) = search(&record_in_two_writes(), &loads_record);
     let kinds = outcome.explained.findings.iter().map(|found| found.kind);
-    assert_eq!(Vec::from_iter(kinds), [Kind::Torn], "{text}");
+    assert_eq!(Vec::from_iter(kinds), [FindingKind::Torn], "{text}");
 }
 
 #[test]
@@ -198,7 +198,7 @@ fn a_failure_that_needs_a_write_back_replays() {
     };
     let outcome = Check::new(&loads_record).search(&program.recording, options);
     let findings = outcome.explained.findings;
-    assert!(findings.iter().any(|found| found.kind == Kind::Torn));
+    assert!(findings.iter().any(|found| found.kind == FindingKind::Torn));
     for found in findings {
         let state = CrashState::of(&program.recording, &found.crash).unwrap();
         assert!(!loads_record(&state.disk, state.promised), "{found:?}");
@@ -518,7 +518,7 @@ fn one_sync_is_not_called_enough_for_three_stores_in_order() {
         };
         let (outcome, text) = search(&program, &passes);
         let findings = &outcome.explained.findings;
-        let needs_more = findings.iter().any(|it| it.kind == Kind::Logic);
+        let needs_more = findings.iter().any(|it| it.kind == FindingKind::Logic);
         assert!(needs_more, "{order:?}: {text}");
         for found in findings {
             is_true(&program.recording, found, &passes, &mut Reached::new()).unwrap();

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use afterimage_disk::disk::{Fates, OpId, Part, Profile, SimFs, Unit};
-use afterimage_disk::explain::{Crash, EventEffect};
+use afterimage_disk::explain::{CrashSpec, EventEffect};
 use afterimage_disk::recording::{Outline, Player, Recording, prepare};
 
 /// The directory that is a disk of its own, if a program has one.
@@ -95,7 +95,7 @@ impl Moment {
         crashed
     }
 
-    pub fn crashed(&self, crash: &Crash) -> SimFs {
+    pub fn crashed(&self, crash: &CrashSpec) -> SimFs {
         self.power_cut(self.disk.pending().into_iter().filter(|unit| {
             let (event, part) = (self.origins[&unit.op].0, unit.part);
             crash.keeps(EventEffect { event, part })

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use afterimage_disk::disk::SimFs;
 use afterimage_disk::explain::{
-    Checkpoint, CrashState, Kind, Options, SearchOutcome, resume_search,
+    Checkpoint, CrashState, FindingKind, Options, SearchOutcome, resume_search,
 };
 use afterimage_disk::recording::{Outline, Recording};
 use afterimage_disk::rng::{SimRng, hash};
@@ -210,7 +210,10 @@ fn explanations_and_proofs_are_true() {
             .iter()
             .try_for_each(|found| is_true(&recording, found, &passes, reached))?;
         findings.retain(|found| found.profile == case.profile);
-        if findings.iter().any(|found| found.kind != Kind::MissingSync) {
+        if findings
+            .iter()
+            .any(|found| found.kind != FindingKind::MissingSync)
+        {
             reached.insert(NO_CURE);
             return Ok(());
         }

@@ -1,7 +1,7 @@
 //! Tests what findings say, by replays that use no code of the search.
 
 use afterimage_disk::disk::{FailedSync, Part, Profile};
-use afterimage_disk::explain::{Crash, CrashState, Finding, Kind};
+use afterimage_disk::explain::{CrashSpec, CrashState, Finding, FindingKind};
 use afterimage_disk::recording::{Op, Recording};
 
 use super::naive::{self, Action, is_within_write_back};
@@ -53,7 +53,7 @@ pub fn is_true(
             format!("{crash}: no such path by then: {sync:?}")
         })?;
     }
-    if found.unexplained || found.kind == Kind::MissingSync {
+    if found.unexplained || found.kind == FindingKind::MissingSync {
         reached.insert(if found.unexplained {
             UNEXPLAINED
         } else {
@@ -75,7 +75,7 @@ pub fn is_true(
 }
 
 /// The events, with a sync wherever a program could add one.
-fn with_every_sync(recording: &Recording, crash: &Crash) -> Vec<Action> {
+fn with_every_sync(recording: &Recording, crash: &CrashSpec) -> Vec<Action> {
     // btrfs drops data without a crash. A sync before the failed one would only take the fault away.
     let reverts = crash.profile.failed_sync() == FailedSync::RevertsPages;
     let has_failed = |at: &usize| matches!(recording.events[*at].op, Op::SyncFailed { .. });

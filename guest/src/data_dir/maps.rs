@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::rc::Rc;
 
-use afterimage_disk::disk::{OpenFile, SimFs, cached_len, is_injected, pages_of_failed_syncs};
+use afterimage_disk::disk::{OpenFile, SimFs, is_injected};
 use afterimage_disk::fs::FileExt as _;
 
 use super::{DataDir, PAGE, WatchEnd, changes, real_pages};
@@ -112,10 +112,10 @@ impl DataDir {
         let Some(unwatched) = self.unwatched.remove(&file.id()) else {
             return Ok(false);
         };
-        let doubtful = &unwatched & &pages_of_failed_syncs(file);
+        let doubtful = &unwatched & &file.pages_of_failed_syncs();
         let (pages, len) = (
             super::simulated_pages(&self.disk, file.id()),
-            cached_len(file),
+            file.cached_len(),
         );
         for offset in &doubtful {
             let page = pages.get(offset).map_or(&[0; PAGE][..], Vec::as_slice);

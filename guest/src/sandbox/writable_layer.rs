@@ -15,10 +15,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use afterimage_disk::disk::{
-    Entry, Fates, Keep, Kind, OpenFile, Process, Profile, SimFs, Unit, entries_at, persist_entry,
-    power_cut_with_rows,
-};
+use afterimage_disk::disk::{Entry, Fates, Keep, Kind, OpenFile, Process, Profile, SimFs, Unit};
 use afterimage_disk::fs::{File, FileExt, Fs, SyncMode};
 use afterimage_disk::rng::hash;
 
@@ -96,7 +93,7 @@ impl WritableLayers {
     }
 
     fn entries_of(&self, image: usize) -> BTreeMap<PathBuf, Entry> {
-        let below_root = entries_at(&self.disk, &image.to_string()).into_iter();
+        let below_root = self.disk.entries_at(&image.to_string()).into_iter();
         let below_root = below_root.filter(|entry| entry.path.contains('/'));
         below_root
             .map(|entry| (in_machine(&entry.path), entry))
@@ -162,7 +159,7 @@ impl WritableLayers {
         let image = self.index_of(container).unwrap_or(self.images.len());
         if image == self.images.len() {
             process.create_dir(Path::new(&image.to_string()))?;
-            persist_entry(&self.disk, &image.to_string())?;
+            self.disk.persist_entry(&image.to_string())?;
             self.images.push(Image {
                 root: container.root.clone(),
                 originals: BTreeMap::new(),
@@ -260,12 +257,12 @@ impl WritableLayers {
             Fates::Random(seed) => Fates::Random(hash(&[*seed, FIRST_INCARNATION.into()])),
             Fates::Lose | Fates::KeepAll => fates.clone(),
         };
-        let (report, rows) = power_cut_with_rows(&self.disk, &fates);
+        let report = self.disk.power_cut(&fates);
         let for_plans = |mut unit: Unit| {
             unit.op.boot += FIRST_INCARNATION;
             unit
         };
-        let lost = rows.iter().filter(|row| !row.kept);
+        let lost = report.fates.iter().filter(|row| !row.kept);
         LayerLosses {
             kept: report.keep.units().map(for_plans).collect(),
             paths: lost.map(|row| in_machine(&row.path)).collect(),
@@ -310,7 +307,8 @@ impl WritableLayers {
 
     fn add_original(&mut self, path: &Path, entry: &LayerEntry) -> io::Result<()> {
         let id = self.create(path, entry)?;
-        persist_entry(&self.disk, &self.on_disk(path).to_string_lossy())?;
+        self.disk
+            .persist_entry(&self.on_disk(path).to_string_lossy())?;
         let image = self.running().image;
         self.images[image].originals.insert(path.to_owned(), id);
         Ok(())

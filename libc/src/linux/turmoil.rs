@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use afterimage_disk::disk::{
     Callers, CrashReport, FateRow, Fates, OpKind, OpOutcome, OpRecord, Profile, SimFs,
-    power_cut_with_rows,
 };
 use afterimage_disk::lines::safe_for_logs;
 use afterimage_disk::rng::hash;
@@ -174,8 +173,8 @@ impl Host {
         let ops = self.take_ops().into_iter();
         self.changes.extend(ops.filter(|op| op.kind.mutates()));
         let fates = Fates::Random(hash(&[self.seed, nth]));
-        let (report, rows) = power_cut_with_rows(&self.fs, &fates);
-        for FateRow { op, line, .. } in rows.into_iter().filter(|row| !row.kept) {
+        let report = self.fs.power_cut(&fates);
+        for FateRow { op, line, .. } in report.fates.iter().filter(|row| !row.kept) {
             let site =
                 (first..self.changes.len()).find(|at| self.changes[*at].n == u64::from(op.n));
             self.losses.push((format!("power cut {nth}: {line}"), site));

@@ -1,19 +1,14 @@
 //! Cuts the power of one disk, and loses only what the run's plan allows.
 
-use afterimage_disk::disk::{CrashReport, FateRow, Fates, OpId, Part, SimFs, power_cut_with_rows};
+use afterimage_disk::disk::{CrashReport, Fates, OpId, Part, SimFs};
 use afterimage_disk::rng::SimRng;
 
 use super::plan::{Choice, Plan};
 
-pub(super) fn power_cut(
-    fs: &SimFs,
-    seed: u64,
-    cut: &str,
-    plan: &Plan,
-) -> (CrashReport, Vec<FateRow>) {
+pub(super) fn power_cut(fs: &SimFs, seed: u64, cut: &str, plan: &Plan) -> CrashReport {
     let drawn = Fates::Random(SimRng::new(seed, cut).next_u64());
     if plan.allows(&Choice::Losses { cut: cut.into() }) {
-        return power_cut_with_rows(fs, &drawn);
+        return fs.power_cut(&drawn);
     }
     let mut keep = fs.fork().power_cut(&drawn).keep;
     for unit in fs.pending() {
@@ -23,7 +18,7 @@ pub(super) fn power_cut(
             _ => keep.insert(unit),
         }
     }
-    power_cut_with_rows(fs, &Fates::Explicit(keep))
+    fs.power_cut(&Fates::Explicit(keep))
 }
 
 pub(super) fn loss(cut: &str, op: OpId) -> Choice {

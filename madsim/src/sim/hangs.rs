@@ -52,10 +52,12 @@ pub fn reads() -> u64 {
     SO_FAR.get().reads
 }
 
-/// Like [`NodeDisk::hang`], for reads alone, until [`stop_faults`](super::stop_faults).
-pub fn hang_reads(disk: &NodeDisk) {
-    disk.machine().state().faults.are_reads_hung = true;
-    disk.machine().note("the disk's reads hang");
+impl NodeDisk {
+    /// Like [`NodeDisk::hang`], for reads alone, until [`stop_faults`](super::stop_faults).
+    pub fn hang_reads(&self) {
+        self.machine().state().faults.are_reads_hung = true;
+        self.machine().note("the disk's reads hang");
+    }
 }
 
 /// Like [`compute`], but it hangs with the disk.

@@ -5,7 +5,7 @@ use std::fmt::{self, Write};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
-use afterimage_disk::disk::{CrashReport, FateRow, OpId, OpOutcome, OpRecord};
+use afterimage_disk::disk::{CrashReport, OpId, OpOutcome, OpRecord};
 use afterimage_disk::lines::safe_for_logs;
 use afterimage_disk::recording::Stacks;
 use madsim::task::NodeId;
@@ -146,13 +146,13 @@ impl Log {
         now: Duration,
         node: NodeId,
         cut: &str,
-        (report, rows): (&CrashReport, &[FateRow]),
+        report: &CrashReport,
         site_of: impl Fn(OpId) -> Site,
     ) {
         self.mix((node, report));
         let (lost, pending) = (report.lost, report.lost + report.kept);
         let is_whole = lost > 0 && self.take(Choice::Losses { cut: cut.into() });
-        let rows = Vec::from_iter(rows.iter().filter(|row| !row.kept));
+        let rows = Vec::from_iter(report.fates.iter().filter(|row| !row.kept));
         let mut losses = Vec::new();
         for rows in rows.chunk_by(|a, b| a.op == b.op) {
             let (choice, site) = (cut::loss(cut, rows[0].op), site_of(rows[0].op));
@@ -163,7 +163,7 @@ impl Log {
         }
         let mut fates = format!(": {lost} of {pending} unsynced changes lost");
         for fate in &report.fates {
-            write!(fates, "\n{:12}{fate}", "").expect("a String takes any text");
+            write!(fates, "\n{:12}{}", "", fate.line).expect("a String takes any text");
         }
         self.push(Event {
             line: prefix(now, node) + "power cut",

@@ -262,14 +262,14 @@ impl Machine {
             state.kills += 1;
             format!("n{node}.kill.{}", state.kills)
         });
-        let (report, rows) = cut::power_cut(&state.fs, self.seed, &name, &log.plan);
+        let report = cut::power_cut(&state.fs, self.seed, &name, &log.plan);
         state.is_powered = false;
         state.stats.power_cuts += 1;
         state.stats.lost_changes += report.lost as u64;
         state.stats.torn_files += report.torn.len() as u64;
         let sites = mem::take(&mut state.sites);
         let earlier = mem::replace(&mut state.boots_before_cut, state.boots);
-        log.power_cut(now, node, &name, (&report, &rows), |op: OpId| {
+        log.power_cut(now, node, &name, &report, |op: OpId| {
             let process = match op.boot {
                 0 => state.boots,
                 boot => earlier + u64::from(boot),

@@ -35,12 +35,12 @@ use madsim::time::TimeHandle;
 pub use call::{blocking, compute, disk, spend};
 pub use config::{Crash, DiskConfig};
 pub use damage::DiskCopy;
-pub use hangs::{compute_on_disk, hang_reads, reads};
+pub use hangs::{compute_on_disk, reads};
 pub use node_disk::{NodeDisk, stop_faults};
 pub use plan::step;
 pub use quiet::quietly;
-pub use report::{Error, Failure, LostOperation, Report, Shrunk, Stats};
-pub use runner::{Test, default_shrink_time, show_progress, test};
+pub use report::{Error, FailedSeed, LostOperation, Report, Shrunk, Stats};
+pub use runner::{Test, test};
 
 use log::Log;
 use machine::{End, Machine};

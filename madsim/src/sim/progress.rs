@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use afterimage_disk::lines::safe_for_logs;
 
-use super::Failure;
+use super::FailedSeed;
 
 const LINE_EVERY: Duration = Duration::from_secs(5);
 
@@ -24,7 +24,7 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    pub fn begin(failure: &Failure, limit: Option<Duration>, is_shown: bool) -> Self {
+    pub fn begin(failure: &FailedSeed, limit: Option<Duration>, is_shown: bool) -> Self {
         let progress = Progress {
             began: Instant::now(),
             limit,
@@ -32,7 +32,7 @@ impl Progress {
             next_line: Duration::ZERO,
             runs: 0,
         };
-        let Failure {
+        let FailedSeed {
             seed,
             message,
             replay,

@@ -151,7 +151,7 @@ impl fmt::Display for Report {
 /// A run that panicked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Failure {
+pub struct FailedSeed {
     /// The seed that replays it.
     pub seed: u64,
     /// The location and message of the panic.
@@ -217,7 +217,7 @@ impl Shrunk {
     }
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for FailedSeed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let message = self
             .shrunk
@@ -253,7 +253,7 @@ impl fmt::Display for Failure {
 pub enum Error {
     /// The first seed that failed.
     #[error("{0}")]
-    Failed(Box<Failure>),
+    Failed(Box<FailedSeed>),
     /// No seed used a simulated disk.
     #[error("vacuous: no seed used a simulated disk")]
     DiskUnused,

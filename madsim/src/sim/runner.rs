@@ -20,7 +20,7 @@ use super::progress::Progress;
 use super::report::Excuse;
 use super::shrink::{Shrinker, fails_alike};
 use super::{
-    CURRENT, DiskConfig, Disks, Error, Failure, Plugin, Report, Shrunk, Stats, lock, replay,
+    CURRENT, DiskConfig, Disks, Error, FailedSeed, Plugin, Report, Shrunk, Stats, lock, replay,
 };
 
 /// Runs `body` under madsim on 100 seeds, with a simulated disk for each node. Short for
@@ -157,7 +157,7 @@ impl Test {
     /// With the text of the [`Error`], if the test does not pass.
     #[track_caller]
     pub fn run<F: Future<Output = ()>>(&self, body: impl Fn() -> F + Sync) -> Report {
-        match show_progress(self.clone()).try_run(body) {
+        match self.clone().show_progress().try_run(body) {
             Ok(report) => {
                 eprintln!("{report}");
                 report
@@ -292,8 +292,8 @@ impl Test {
         shrink_runs: u32,
         limit: Duration,
         again: &dyn Fn(Log, Duration) -> Option<Run>,
-    ) -> Failure {
-        let mut failure = Failure {
+    ) -> FailedSeed {
+        let mut failure = FailedSeed {
             seed,
             message: run.panic.clone().unwrap_or_default(),
             events: run.log.events.iter().map(ToString::to_string).collect(),
@@ -397,16 +397,18 @@ fn real_io(seed: u64, error: &impl ToString) -> Error {
     Error::RealIo { seed, why }
 }
 
-/// Has [`Test::try_run`] print what [`Test::run`] prints before its end.
-pub fn show_progress(mut test: Test) -> Test {
-    test.shows_progress = true;
-    test
-}
+impl Test {
+    /// Has [`Test::try_run`] print what [`Test::run`] prints before its end.
+    pub fn show_progress(mut self) -> Test {
+        self.shows_progress = true;
+        self
+    }
 
-/// Sets [`Test::shrink_time`], unless the user has.
-pub fn default_shrink_time(mut test: Test, limit: Duration) -> Test {
-    test.shrink_time.get_or_insert(limit);
-    test
+    /// Sets [`Test::shrink_time`], unless the user has.
+    pub fn default_shrink_time(mut self, limit: Duration) -> Test {
+        self.shrink_time.get_or_insert(limit);
+        self
+    }
 }
 
 /// Runs the test's future to its end, or to the first panic that counts.

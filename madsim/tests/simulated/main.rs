@@ -11,7 +11,7 @@ mod seeded_bugs;
 mod service;
 mod shrinking;
 
-use afterimage_madsim::{Error, Failure, NodeDisk, Report};
+use afterimage_madsim::{Error, FailedSeed, NodeDisk, Report};
 use madsim::runtime::Handle;
 use madsim::task::{JoinHandle, NodeId};
 
@@ -53,7 +53,7 @@ impl Node {
 }
 
 #[track_caller]
-fn failure(result: Result<Report, Error>) -> Failure {
+fn failure(result: Result<Report, Error>) -> FailedSeed {
     match result {
         Err(Error::Failed(failure)) => *failure,
         other => panic!("no seed failed: {other:?}"),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
-use afterimage_madsim::{Crash, DiskConfig, Failure, Test, fs, stop_faults};
+use afterimage_madsim::{Crash, DiskConfig, FailedSeed, Test, fs, stop_faults};
 use madsim::rand::random;
 use madsim::runtime::Handle;
 use madsim::time::sleep;
@@ -54,13 +54,13 @@ async fn with_kills(kills: u32, bug: Option<Bug>) {
 }
 
 /// The first failure of the bug on these disks, where the correct service passes.
-fn caught(bug: Bug, disks: DiskConfig) -> Failure {
+fn caught(bug: Bug, disks: DiskConfig) -> FailedSeed {
     let test = Test::new().disks(disks);
     test.run(|| scenario(None));
     failure(test.try_run(|| scenario(Some(bug))))
 }
 
-fn has_event(failure: &Failure, words: [&str; 2]) -> bool {
+fn has_event(failure: &FailedSeed, words: [&str; 2]) -> bool {
     let mut lines = failure.events.iter().flat_map(|event| event.lines());
     lines.any(|line| words.iter().all(|word| line.contains(word)))
 }

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
-use afterimage_disk::disk::{Entry, Kind, SimFs, entries_at};
+use afterimage_disk::disk::{Entry, Kind, SimFs};
 use afterimage_disk::explain::CheckRequest;
 
 use super::changed::{Stamps, hash_of};
@@ -223,7 +223,7 @@ impl<'a> Executor<'a> {
 
     /// From now on, notes if a check opens the file at `path` with other contents than it has in `whole`.
     pub(super) fn expect_unread(&self, whole: &SimFs, path: &str) {
-        let kinds = entries_at(whole, path).into_iter().map(|entry| entry.kind);
+        let kinds = whole.entries_at(path).into_iter().map(|entry| entry.kind);
         lock(&self.unread)
             .entry(path.to_owned())
             .or_default()

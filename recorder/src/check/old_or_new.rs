@@ -12,7 +12,7 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use afterimage_disk::disk::{Entry, Kind, SimFs, entries_at};
+use afterimage_disk::disk::{Entry, Kind, SimFs};
 use afterimage_disk::explain::Finding;
 use afterimage_disk::fs::File;
 use afterimage_disk::lines::printable;
@@ -307,7 +307,7 @@ impl OldOrNew {
 
 /// If the file at the path of `old` has all of its bytes and then more: how many more.
 fn appended(disk: &SimFs, old: &Version) -> Option<u64> {
-    let content = |disk| Some(Content::of(&entries_at(disk, &old.path).first()?.kind));
+    let content = |disk: &SimFs| Some(Content::of(&disk.entries_at(&old.path).first()?.kind));
     let more = content(disk)?.len.checked_sub(old.content.len)?;
     let copy = disk.fork();
     let file = copy.process().open_file(old.path.as_ref()).ok()?;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use afterimage_disk::disk::SimFs;
-use afterimage_disk::explain::{CheckRequest, Crash, Verdict};
+use afterimage_disk::explain::{CheckRequest, CrashSpec, Verdict};
 
 use super::Stop;
 use super::states::{self, Loss, Moment};
@@ -56,7 +56,7 @@ impl<'a> Checks<'a> {
         &mut self,
         moment: &Moment,
         losses: &[Loss],
-    ) -> Result<Option<(Loss, Crash, String)>, Stop> {
+    ) -> Result<Option<(Loss, CrashSpec, String)>, Stop> {
         // A failure is proved only if it happens with those stores, and a pass only without them.
         let saved = states::maybe_stored_again(self.recording, moment.at);
         let rejected = self.first_rejected_with(moment, losses, &saved)?;
@@ -72,7 +72,7 @@ impl<'a> Checks<'a> {
         moment: &Moment,
         losses: &[Loss],
         saved: &BTreeSet<usize>,
-    ) -> Result<Option<(Loss, Crash, String)>, Stop> {
+    ) -> Result<Option<(Loss, CrashSpec, String)>, Stop> {
         for loss in losses {
             for crash in moment.crashes(self.recording, *loss, saved) {
                 if let Verdict::Fail(says) = self.verdict(moment, &moment.after(&crash))? {

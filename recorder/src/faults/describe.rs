@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use afterimage_disk::disk::{Kind, SimFs};
-use afterimage_disk::explain::Crash;
+use afterimage_disk::explain::CrashSpec;
 use afterimage_disk::numbers::{grouped, plural};
 use afterimage_disk::recording::{Origin, Outline, named, quoted};
 
@@ -31,7 +31,7 @@ pub(super) struct Damage {
     /// The check's message, or how the program ended.
     pub says: String,
     /// The state that the check rejects.
-    pub crash: Option<Crash>,
+    pub crash: Option<CrashSpec>,
     /// Each damaged file with its state.
     pub lost: Vec<String>,
 }

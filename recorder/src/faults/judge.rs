@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use afterimage_disk::explain::{Crash, Verdict};
+use afterimage_disk::explain::{CrashSpec, Verdict};
 
 use super::baseline::Baseline;
 use super::blame::{Blame, Facts};
@@ -149,7 +149,7 @@ impl<'a> Judge<'a> {
                     at,
                     is_in_restart: true,
                     says,
-                    crash: Some(Crash::kill(explore.options.profile, at)),
+                    crash: Some(CrashSpec::kill(explore.options.profile, at)),
                     lost: Vec::new(),
                 }));
             }

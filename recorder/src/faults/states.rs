@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use afterimage_disk::disk::{Fates, Part, Profile, SimFs};
-use afterimage_disk::explain::{Crash, EventEffect};
+use afterimage_disk::explain::{CrashSpec, EventEffect};
 use afterimage_disk::recording::{Player, prepare};
 
 use crate::recording::{FileId, Op, Recording};
@@ -83,7 +83,7 @@ pub(crate) fn moment(recording: &Recording, profile: Profile, at: usize) -> io::
 
 impl Moment {
     /// What this crash leaves at this moment. The profile's rules may keep more than it asks for.
-    pub fn after(&self, crash: &Crash) -> SimFs {
+    pub fn after(&self, crash: &CrashSpec) -> SimFs {
         let kept: Vec<bool> = self.pending.iter().map(|one| crash.keeps(*one)).collect();
         let disk = self.disk.fork();
         disk.power_cut_unreported(&Fates::Explicit(self.disk.predictor().keep(&kept)));
@@ -96,10 +96,10 @@ impl Moment {
         recording: &Recording,
         loss: Loss,
         saved: &BTreeSet<usize>,
-    ) -> Vec<Crash> {
+    ) -> Vec<CrashSpec> {
         let mut pending = self.pending.clone();
         pending.retain(|effect| !saved.contains(&effect.event));
-        let mut crash = Crash::kill(self.profile, self.at);
+        let mut crash = CrashSpec::kill(self.profile, self.at);
         match loss {
             Loss::Nothing => (),
             Loss::FailedPages => return self.losing_failed_pages(recording, &pending),
@@ -108,7 +108,11 @@ impl Moment {
         vec![crash]
     }
 
-    fn losing_failed_pages(&self, recording: &Recording, pending: &[EventEffect]) -> Vec<Crash> {
+    fn losing_failed_pages(
+        &self,
+        recording: &Recording,
+        pending: &[EventEffect],
+    ) -> Vec<CrashSpec> {
         let Some((sync, file)) = failed_sync(recording).filter(|(sync, _)| *sync < self.at) else {
             return Vec::new();
         };
@@ -127,14 +131,14 @@ impl Moment {
             }
         }
         let pages: Vec<Vec<EventEffect>> = pages.into_values().collect();
-        let losing = |subset: Vec<usize>| Crash {
+        let losing = |subset: Vec<usize>| CrashSpec {
             lost: subset
                 .into_iter()
                 .flat_map(|page| pages[page].clone())
                 .collect(),
-            ..Crash::kill(self.profile, self.at)
+            ..CrashSpec::kill(self.profile, self.at)
         };
-        let mut crashes: Vec<Crash> = subsets(pages.len()).into_iter().map(losing).collect();
+        let mut crashes: Vec<CrashSpec> = subsets(pages.len()).into_iter().map(losing).collect();
         // On xfs and btrfs, appended pages can be lost only together with the length.
         if let Some(mut all) = crashes.first().cloned() {
             all.lost.extend(lengths);

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use afterimage_disk::explain::{self, Crash};
+use afterimage_disk::explain::{self, CrashSpec};
 use afterimage_disk::explore::Level;
 use afterimage_disk::recording::{Outline, role};
 
@@ -104,7 +104,7 @@ fn test_after(
     next: &Twins,
     tested: &mut Tested,
 ) -> Result<(), Stop> {
-    let crash = Crash::kill(checker.explore.options.profile, next.kill).to_string();
+    let crash = CrashSpec::kill(checker.explore.options.profile, next.kill).to_string();
     let earlier = checker.budget.earlier;
     let is_reused = earlier.is_some_and(|earlier| earlier.next_runs.contains_key(&crash));
     let (mut gaps, known) = (BTreeSet::new(), checker.set_aside());
@@ -272,7 +272,7 @@ fn after_kill(
         Ok(run) => run,
         Err(how) => return Ok(Outcome::RunFails(how)),
     };
-    let crash = Crash::kill(profile, at);
+    let crash = CrashSpec::kill(profile, at);
     let mut search = |lines: Vec<usize>| {
         let check = LaterCheck::new(checker, recording, &run, lines);
         search_saves(checker, &crash, &run, NewSaves::of(&run), &check, gaps)

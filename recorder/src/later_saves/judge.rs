@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use afterimage_disk::disk::SimFs;
-use afterimage_disk::explain::{CheckRequest, Crash, Verdict};
+use afterimage_disk::explain::{CheckRequest, CrashSpec, Verdict};
 use afterimage_disk::lines::printable;
 use afterimage_disk::recording::quoted;
 
@@ -77,7 +77,7 @@ pub(super) enum Harm {
 pub(super) struct Runs {
     all: BTreeMap<RunKey, Arc<Rerun>>,
     /// The recording of the latest first run after a crash, with that crash.
-    latest: Option<(Crash, NextRun)>,
+    latest: Option<(CrashSpec, NextRun)>,
 }
 
 impl Runs {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use afterimage_disk::disk::{Part, Profile, SimFs};
-use afterimage_disk::explain::{Crash, EventEffect};
+use afterimage_disk::explain::{CrashSpec, EventEffect};
 use afterimage_disk::recording::{By, Outline, role};
 
 use super::leftovers::{Files, Leftover, files_of, leftovers};
@@ -50,7 +50,7 @@ pub(super) enum LastEvent {
 }
 
 pub(super) struct Sampled {
-    pub crash: Crash,
+    pub crash: CrashSpec,
     pub tear: Tear,
     pub last_event: LastEvent,
     /// The file of the last event. After an acknowledgement, the first of the leftovers.
@@ -81,7 +81,7 @@ impl Sampled {
     /// A kill at the same crash point.
     pub fn without_tear(&self) -> Sampled {
         Sampled {
-            crash: Crash::kill(self.crash.profile, self.crash.at),
+            crash: CrashSpec::kill(self.crash.profile, self.crash.at),
             tear: Tear::None,
             path: self.path.clone(),
             disk: self.after.fork(),
@@ -186,7 +186,7 @@ impl Sampler<'_> {
             _ => (LastEvent::Other, &*self.outline.steps[kill.at - 1].path),
         };
         Ok(Sampled {
-            crash: Crash::kill(self.profile, kill.at),
+            crash: CrashSpec::kill(self.profile, kill.at),
             tear: Tear::None,
             last_event,
             path: path.to_owned(),
@@ -220,7 +220,7 @@ impl Sampler<'_> {
             }
             let (print, _) = prints[acknowledged - 1];
             let kill = Sampled {
-                crash: Crash::kill(self.profile, print + 1),
+                crash: CrashSpec::kill(self.profile, print + 1),
                 tear: Tear::None,
                 last_event: LastEvent::Acknowledgement,
                 path: path.clone(),
@@ -400,7 +400,7 @@ impl Sampler<'_> {
 }
 
 /// The crashes at this moment that keep everything but a part of the last operation.
-fn tears(moment: &Moment, profile: Profile) -> Vec<(Tear, Crash)> {
+fn tears(moment: &Moment, profile: Profile) -> Vec<(Tear, CrashSpec)> {
     let pending = |is_wanted: fn(Part) -> bool| -> Vec<EventEffect> {
         let all = moment.pending.iter().copied();
         let of_last = all.filter(|effect| effect.event + 1 == moment.at);
@@ -416,7 +416,7 @@ fn tears(moment: &Moment, profile: Profile) -> Vec<(Tear, Crash)> {
         // Some filesystems write new blocks before the length, and can lose only the earlier sectors.
         (Tear::Start, first_sector),
     ];
-    let kill = Crash::kill(profile, moment.at);
+    let kill = CrashSpec::kill(profile, moment.at);
     let mut crashes = Vec::new();
     for (tear, lost) in losses.into_iter().filter(|(_, lost)| !lost.is_empty()) {
         let mut crash = kill.clone();

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use afterimage_disk::explain::{Crash, StateChecker};
+use afterimage_disk::explain::{CrashSpec, StateChecker};
 use afterimage_disk::recording::{Outline, role};
 
 use super::Stop;
@@ -16,7 +16,7 @@ use crate::recovery::{Continued, Recovery, SecondRun};
 /// indexes of the first run's lines, from its first save to its last.
 pub(super) fn search_next_run(
     checker: &Checker<'_>,
-    first: &Crash,
+    first: &CrashSpec,
     run: &NextRun,
     saves: NewSaves,
     saving_lines: Range<usize>,
@@ -30,7 +30,7 @@ pub(super) fn search_next_run(
 /// The same with any check.
 pub(super) fn search_saves(
     checker: &Checker<'_>,
-    first: &Crash,
+    first: &CrashSpec,
     run: &NextRun,
     saves: NewSaves,
     check: &dyn StateChecker,

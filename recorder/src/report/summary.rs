@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use afterimage_disk::explain::{GapClass, Kind, Proof};
+use afterimage_disk::explain::{FindingKind, GapClass, Proof};
 use afterimage_disk::numbers::{grouped, plural, seconds};
 
 use super::{FaultReport, Found, TestReport, by_profile, operations};
@@ -286,7 +286,9 @@ pub(super) fn proof(found: &Found, profile: &str) -> Option<String> {
     };
     let states = grouped(states);
     let (findings, _posix_only) = by_profile(found, profile);
-    let syncs_fix_all = findings.iter().all(|found| found.kind == Kind::MissingSync);
+    let syncs_fix_all = findings
+        .iter()
+        .all(|found| found.kind == FindingKind::MissingSync);
     let known = if found.set_aside > 0 {
         ", apart from the suppressed known failures"
     } else {

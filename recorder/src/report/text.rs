@@ -6,7 +6,7 @@ use afterimage_disk::diagnostic::{Emphasis, PLAIN, Paint, labelled, safe_line};
 use afterimage_disk::numbers::plural;
 
 use super::findings::{ReplayCommand, listed_findings};
-use super::{Outcome, TestReport, TestResult};
+use super::{TestOutcome, TestReport, TestResult};
 
 pub struct TextOptions<'a> {
     pub is_verbose: bool,
@@ -50,9 +50,9 @@ impl TextOptions<'_> {
             .headline()
             .unwrap_or_else(|| format!("{count} on {}.", report.profile));
         let emphasis = match report.outcome(/* require_complete */ true) {
-            Outcome::Passed => Emphasis::Good,
-            Outcome::Failed => Emphasis::Bad,
-            Outcome::Inconclusive => Emphasis::Doubtful,
+            TestOutcome::Passed => Emphasis::Good,
+            TestOutcome::Failed => Emphasis::Bad,
+            TestOutcome::Inconclusive => Emphasis::Doubtful,
         };
         // It is not wrapped, so that `grep` finds any part of it.
         text += &paint(emphasis, &safe_line(&verdict));

@@ -15,7 +15,7 @@ use crate::capture::log::StackReader;
 use crate::capture::tree::{New, ROOT, Tree};
 use crate::capture::{Changes, Show, notes::Note, owner};
 use crate::listener::Listener;
-use crate::mount::{self, Mount};
+use crate::mount::{self, FuseMount};
 use crate::outside::Outside;
 use crate::recording::{End, Existing, Recording};
 use crate::sandbox::{OwnMount, Sandbox};
@@ -80,14 +80,14 @@ impl FromStr for Backend {
 
 /// A back end that is ready to record.
 pub enum Capture {
-    Fuse(Mount),
+    Fuse(FuseMount),
     /// With the reason why FUSE is not used, unless that was the user's choice.
     Ptrace(Scratch, Option<String>),
 }
 
 /// A recorded directory.
 pub enum Dir<'a> {
-    Fuse(mount::Dir, &'a Mount),
+    Fuse(mount::Dir, &'a FuseMount),
     Ptrace(trace::Dir, &'a Scratch, Option<&'a str>),
 }
 
@@ -99,7 +99,7 @@ impl Capture {
         stack_reader: impl FnOnce(&Path) -> Option<StackReader>,
     ) -> Result<Capture, RecordError> {
         let backend = backend.map_or_else(Backend::from_environment, Ok)?;
-        let without_fuse = match (backend != Backend::Ptrace).then(Mount::new) {
+        let without_fuse = match (backend != Backend::Ptrace).then(FuseMount::new) {
             Some(Ok(mount)) => {
                 tracing::info!(path = ?mount.path(), "recording with FUSE");
                 if let Some(reader) = stack_reader(&mount.path()) {

@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use afterimage_disk::disk::{Fates, Profile};
-use afterimage_disk::explain::{Crash, CrashState};
+use afterimage_disk::explain::{CrashSpec, CrashState};
 use afterimage_prerequisites::{program, require};
 use afterimage_recorder::recording::{End, Recording, finished};
 use afterimage_recorder::{
@@ -152,7 +152,7 @@ fn a_crash_state_has_the_modes_owners_and_times_of_its_moment() {
     let recording = run(&shell(script).setup(": > f; chmod 604 f; touch -d @1000 f"));
     let end = recording.events.len();
     let stat = |crash: &str, path: &str| {
-        let state = CrashState::of(&recording, &crash.parse::<Crash>().unwrap()).unwrap();
+        let state = CrashState::of(&recording, &crash.parse::<CrashSpec>().unwrap()).unwrap();
         let dir = tempfile::tempdir().unwrap();
         lay_out(&state.disk, &recording.rights(), dir.path()).unwrap();
         let of = fs::metadata(dir.path().join(path)).unwrap();

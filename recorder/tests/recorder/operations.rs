@@ -15,7 +15,7 @@ use crate::recorder::support::process::in_child_process;
 use crate::recorder::support::{self, changes, recorded};
 use afterimage_prerequisites::require;
 use afterimage_recorder::recording::{Existing, FileId, Node, Owner};
-use afterimage_recorder::{Backend, Mount};
+use afterimage_recorder::{Backend, FuseMount};
 use insta::assert_snapshot;
 use rustix::fs::{
     AtFlags, CWD, FallocateFlags, FileType, Mode, OFlags, RenameFlags, fallocate, linkat, mkdirat,
@@ -465,7 +465,7 @@ fn a_listing_goes_on_while_files_are_deleted() {
 #[test]
 fn events_have_the_stack_of_their_thread() {
     require!(fuse());
-    let mount = Mount::new().unwrap_or_else(|error| panic!("{error}"));
+    let mount = FuseMount::new().unwrap_or_else(|error| panic!("{error}"));
     mount.set_stack_reader(|thread| Some(thread + 1));
     let dir = mount.put(&[], Arc::default()).unwrap();
     fs::write(dir.path().join("a"), "1").unwrap();

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use afterimage_prerequisites::require;
 use afterimage_recorder::recording::{End, Recording};
 use afterimage_recorder::{
-    Backend, Check, Checking, Outcome, Program, RecordError, Resume, SearchOptions, Test, record,
-    search,
+    Backend, Check, Checking, Program, RecordError, Resume, SearchOptions, Test, TestOutcome,
+    record, search,
 };
 use insta::assert_snapshot;
 
@@ -463,7 +463,7 @@ fn files_with_known_failures_are_not_called_sound() {
     let headline = "ONLY KNOWN FAILURES FOUND on ext4-ordered.";
     assert_eq!(
         report.outcome(/* require_complete */ false),
-        Outcome::Passed,
+        TestOutcome::Passed,
         "{output}"
     );
     assert!(output.starts_with(headline), "{output}");

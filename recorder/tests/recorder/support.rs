@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use afterimage_recorder::recording::{End, Event, Op};
-use afterimage_recorder::{Backend, Changes, Mount, Program, record};
+use afterimage_recorder::{Backend, Changes, FuseMount, Program, record};
 use memmap2::MmapMut;
 
 use crate::machine::{TRACED, recorder};
 
 /// The shared mount, for tests that have required it.
-pub fn mount() -> &'static Mount {
+pub fn mount() -> &'static FuseMount {
     crate::machine::fuse().unwrap()
 }
 

@@ -6,8 +6,8 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use afterimage_cluster::__private::{ProgramRunner, Ruling, Triage};
-use afterimage_disk::__private::ThreadRefused;
 use afterimage_disk::numbers::plural;
+use afterimage_disk::parallel::ThreadRefused;
 use afterimage_sim::execute::note_failure;
 use afterimage_sim::report::Refusal;
 use afterimage_sim::verdict::Verdict;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::time::Duration;
 
-use afterimage_disk::__private::safe_line;
+use afterimage_disk::diagnostic::safe_line;
 use afterimage_disk::lines::WIDTH;
 use afterimage_disk::numbers::{grouped, plural, seconds};
 use anstyle::Style;

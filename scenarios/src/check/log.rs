@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use afterimage_disk::__private::safe_line;
+use afterimage_disk::diagnostic::safe_line;
 use afterimage_disk::numbers::plural;
 use afterimage_history::__private::LogHistory;
 use serde_json::json;

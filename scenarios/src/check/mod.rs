@@ -9,7 +9,7 @@ mod unread;
 use std::io::{self, Read, Write};
 use std::path::Path;
 
-use afterimage_disk::__private::safe_line;
+use afterimage_disk::diagnostic::safe_line;
 use afterimage_disk::numbers::{plural, seconds};
 use afterimage_history::__private::{
     Collection, CollectionHistory, CollectionVerdict, DataModel, ModelName,

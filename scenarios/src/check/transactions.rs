@@ -3,7 +3,7 @@
 
 use std::io::Write;
 
-use afterimage_disk::__private::safe_line;
+use afterimage_disk::diagnostic::safe_line;
 use afterimage_disk::numbers::{plural, seconds};
 use afterimage_history::__private::{Isolation, IsolationVerdict, TransactionHistory};
 

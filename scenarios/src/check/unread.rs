@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_disk::__private::safe_line;
+use afterimage_disk::diagnostic::safe_line;
 use afterimage_disk::numbers::{grouped, plural};
 use afterimage_history::__private::ReadBack;
 use afterimage_history::{Call, Done, HistoryFile};

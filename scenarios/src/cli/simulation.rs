@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use afterimage_disk::disk::Profile;
-use afterimage_disk::explain::Crash;
+use afterimage_disk::explain::CrashSpec;
 use afterimage_disk::shard::Shard;
 use afterimage_sim::mutants::MutantInfo;
 use clap::{ArgGroup, Args};
@@ -87,7 +87,7 @@ pub struct ReplayArgs {
     /// The ID of the crash to write out, as printed in the report
     #[arg(long, value_name = "ID", requires = "destination", conflicts_with_all = [
         "scenario", "profile", "mutant", "trace", "html", "events", "perfetto", "history", "json", "cluster"])]
-    pub crash: Option<Crash>,
+    pub crash: Option<CrashSpec>,
     /// New directory for the files that the crash leaves, or for those of each node of a cluster
     /// of programs at its failure or at --until. Can't be combined with --cores
     #[arg(long, value_name = "DIR", conflicts_with_all = [

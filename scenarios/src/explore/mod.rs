@@ -8,7 +8,8 @@ pub mod report;
 use std::io::Write;
 use std::path::Path;
 
-use afterimage_disk::__private::{Fixes, render_all};
+use afterimage_disk::diagnostic::render_all;
+use afterimage_disk::explain::Fixes;
 use afterimage_disk::numbers::grouped;
 use afterimage_disk::shard::Shard;
 use afterimage_engine_sim::explore::{self, Bounds, Counterexample, Level};

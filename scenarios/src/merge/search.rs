@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use afterimage_disk::explain::GapClass;
 use afterimage_disk::shard::Shard;
-use afterimage_recorder::{Outcome, TestReport};
+use afterimage_recorder::{TestOutcome, TestReport};
 
 use super::{ANOTHER_SEARCH, Report, Shards};
 use crate::cli::MergeArgs;
@@ -109,7 +109,7 @@ impl Report for TestReport {
 
     /// A second run of a shard is not added, so it must not be the only one that fails or is blind.
     fn contradicts(&self, repeated: &Self) -> bool {
-        let has_failed = |report: &Self| report.outcome(false) == Outcome::Failed;
+        let has_failed = |report: &Self| report.outcome(false) == TestOutcome::Failed;
         // The gaps of an interrupted run are no results, and the whole run replaces it.
         let is_blind = repeated.is_blind() && !repeated.interrupted;
         !has_failed(self) && (has_failed(repeated) || is_blind && !self.is_blind())
@@ -120,7 +120,7 @@ impl Report for TestReport {
     }
 
     fn is_conclusive(&self) -> Option<bool> {
-        Some(self.outcome(/* require_complete */ true) != Outcome::Inconclusive)
+        Some(self.outcome(/* require_complete */ true) != TestOutcome::Inconclusive)
     }
 
     fn conclude(

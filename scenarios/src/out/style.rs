@@ -1,6 +1,6 @@
 //! Terminal colours. [`Out`](super::Out) strips them if the output is not a terminal.
 
-use afterimage_disk::__private::Emphasis;
+use afterimage_disk::diagnostic::Emphasis;
 use anstyle::{AnsiColor, Style};
 
 pub const GREEN: Style = AnsiColor::Green.on_default().bold();

@@ -1,7 +1,7 @@
 //! The JUnit report of a program's crash test: a case for each finding, or one for the verdict.
 
 use afterimage_disk::diagnostic::PLAIN;
-use afterimage_recorder::{Outcome, ReplayCommand, TestReport, listed_findings};
+use afterimage_recorder::{ReplayCommand, TestOutcome, TestReport, listed_findings};
 
 use super::text_options;
 use crate::junit::{Junit, error, failure, passed, skipped};
@@ -30,7 +30,7 @@ pub fn write_junit(
     }
     if let Some(verdict) = report.headline() {
         let status = match report.outcome(require_complete) {
-            Outcome::Passed => passed(),
+            TestOutcome::Passed => passed(),
             _ => error(&verdict),
         };
         let text = text_options(/* is_verbose */ true, replay).render(report);

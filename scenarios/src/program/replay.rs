@@ -9,7 +9,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use afterimage_disk::disk::{Part, Profile};
-use afterimage_disk::explain::{Crash, CrashState, EventEffect, pending_before};
+use afterimage_disk::explain::{CrashSpec, CrashState, EventEffect, pending_before};
 use afterimage_disk::lines::printable;
 use afterimage_recorder::recording::{Recording, named};
 use afterimage_recorder::{Limits, lay_out_without_set_id};
@@ -25,7 +25,7 @@ pub fn replay(
     file: &SeedOrFile,
     disks: &[PathBuf],
     limits: Limits,
-    crash: &Crash,
+    crash: &CrashSpec,
     into: &Path,
 ) -> Result<Status, Error> {
     let SeedOrFile::File(file) = file else {
@@ -77,7 +77,7 @@ pub fn replay(
 }
 
 /// Why the crash can't be one of this recording: it loses something that is not pending.
-fn misfit(recording: &Recording, crash: &Crash) -> io::Result<Option<String>> {
+fn misfit(recording: &Recording, crash: &CrashSpec) -> io::Result<Option<String>> {
     let is_garbage = |of: &&EventEffect| matches!(of.part, Part::Garbage(_));
     let parts = || {
         crash
@@ -90,7 +90,7 @@ fn misfit(recording: &Recording, crash: &Crash) -> io::Result<Option<String>> {
     }
     let on_profile = BTreeSet::from_iter(pending_before(recording, crash)?);
     // A report may have a loss that was shrunk on posix-worst, of which only a part does the harm.
-    let unordered = Crash::kill(Profile::POSIX_WORST, crash.at);
+    let unordered = CrashSpec::kill(Profile::POSIX_WORST, crash.at);
     let mut anywhere = BTreeSet::from_iter(pending_before(recording, &unordered)?);
     anywhere.extend(&on_profile);
     let has_event = |all: &BTreeSet<EventEffect>, event| all.iter().any(|of| of.event == event);

@@ -10,8 +10,8 @@ use afterimage_disk::lines::safe_for_logs;
 use afterimage_disk::numbers::grouped;
 use afterimage_recorder::recording::Recording;
 use afterimage_recorder::{
-    Inputs, Outcome, ReplayCommand, Runner, Stage, TestError, TestReport, TestResult, TextOptions,
-    Trouble,
+    Inputs, ReplayCommand, Runner, Stage, TestError, TestOutcome, TestReport, TestResult,
+    TextOptions, Trouble,
 };
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -232,8 +232,8 @@ pub fn text_options(is_verbose: bool, replay: ReplayCommand<'_>) -> TextOptions<
 
 pub fn status(report: &TestReport, require_complete: bool) -> Status {
     match report.outcome(require_complete) {
-        Outcome::Passed => Status::Ok,
-        Outcome::Failed => Status::Broken,
+        TestOutcome::Passed => Status::Ok,
+        TestOutcome::Failed => Status::Broken,
         _ => Status::Unproven,
     }
 }

@@ -6,7 +6,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use afterimage_cluster::__private::CoreFile;
-use afterimage_disk::__private::safe_line;
+use afterimage_disk::diagnostic::safe_line;
 
 use crate::cli::{shell_path, shell_word};
 use crate::error::Error;

@@ -11,7 +11,7 @@ use std::io::Write;
 use std::path::Path;
 
 use afterimage_cluster::__private::{Halt, ProgramFinding, ProgramOutcome, ProgramRunner};
-use afterimage_disk::__private::safe_line;
+use afterimage_disk::diagnostic::safe_line;
 use afterimage_disk::numbers::{grouped, plural, seconds};
 use afterimage_sim::execute::{Runner, note_failure};
 use afterimage_sim::explain::Explained;

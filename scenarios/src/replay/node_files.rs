@@ -11,10 +11,10 @@ use std::path::{Component, Path, PathBuf};
 use afterimage_cluster::__private::{
     Halt, NodeFiles, ProgramOutcome, ProgramRunner, Start, TellingTime, millis, telling_time,
 };
-use afterimage_disk::__private::safe_line;
+use afterimage_disk::diagnostic::safe_line;
 use afterimage_disk::disk::Kind;
 use afterimage_disk::recording::Rights;
-use afterimage_recorder::__private::lay_out_entries;
+use afterimage_recorder::lay_out_entries;
 use afterimage_sim::report::{Refusal, RunReport};
 use afterimage_sim::run::{Detail, RunOptions};
 

@@ -1,7 +1,7 @@
 //! A test that could not have seen a loss does not pass. Each blind test has a twin that sees.
 
 use afterimage_prerequisites::require;
-use afterimage_recorder::{Outcome, Test};
+use afterimage_recorder::{Test, TestOutcome};
 use serde_json::{Value, json};
 
 use super::Shell;
@@ -376,7 +376,7 @@ fn a_blind_closure_fails_its_test() {
     require!(recorder());
     let test = Test::new(["sh", "-c", "echo 1 > f; sync f .; echo saved"]);
     let (report, text) = test.clone().check(|_, _| Ok(())).report().unwrap();
-    assert_eq!(report.outcome(false), Outcome::Inconclusive, "{text}");
+    assert_eq!(report.outcome(false), TestOutcome::Inconclusive, "{text}");
     assert!(
         report.is_blind() && text.contains("the directory that it is given"),
         "{text}"

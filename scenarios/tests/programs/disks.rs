@@ -1,7 +1,7 @@
 //! `--disk`: the directories `a` and `b` stand for two machines.
 
 use afterimage_prerequisites::require;
-use afterimage_recorder::{Limits, Outcome, Test};
+use afterimage_recorder::{Limits, Test, TestOutcome};
 
 use super::Shell;
 use crate::machine::{ptrace, recorder};
@@ -79,8 +79,8 @@ fn a_test_has_disks_and_limits() {
         test.setup("mkdir a b; echo 1 > a/vote; : > b/log")
     };
     let outcome = |test: Test| test.report().expect("it runs").0.outcome(true);
-    assert_eq!(outcome(test()), Outcome::Passed);
-    assert_eq!(outcome(test().disk("a").disk("b")), Outcome::Failed);
+    assert_eq!(outcome(test()), TestOutcome::Passed);
+    assert_eq!(outcome(test().disk("a").disk("b")), TestOutcome::Failed);
     let mut limits = Limits::default();
     limits.data = 1;
     let refused = test().limits(limits).run().expect_err("it writes more");

@@ -2,7 +2,7 @@
 //! which says `old`, by one that says `new`.
 
 use afterimage_prerequisites::{program, require};
-use afterimage_recorder::{Outcome, Test};
+use afterimage_recorder::{Test, TestOutcome};
 use serde_json::{Value, json};
 
 use super::Shell;
@@ -359,7 +359,7 @@ fn the_library_injects_faults_too() {
     let (report, text) = test.faults("full".parse().unwrap()).report().unwrap();
     assert_eq!(
         report.outcome(/* require_complete */ false),
-        Outcome::Failed
+        TestOutcome::Failed
     );
     assert!(
         text.starts_with("error handling: after a failed write"),

@@ -47,7 +47,7 @@ fn a_large_file_is_recorded_exactly_without_what_the_setup_deleted() {
         // Without a state directory the file is not hashed, which is slow in an unoptimized build.
         shell.run_expecting(&format!("XDG_STATE_HOME= HOME= {record}"), 0);
         let whole = Recording::load(&shell.path().join(format!("{name}.rec"))).expect("it opens");
-        assert!(!whole.written().starts_with(b"SECRET"));
+        assert!(!whole.data.starts_with(b"SECRET"));
         let crash = whole.events.len();
         shell.run_expecting(
             &format!("afterimage replay {name}.rec --crash {crash} --into {name}"),

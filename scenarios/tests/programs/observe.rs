@@ -1,7 +1,7 @@
 //! `--observe`: what it finds, what it accepts, and the observers that would pass anything.
 
 use afterimage_prerequisites::{program, require};
-use afterimage_recorder::{Outcome, Test};
+use afterimage_recorder::{Test, TestOutcome};
 use serde_json::Value;
 
 use super::Shell;
@@ -216,14 +216,17 @@ fn a_test_has_the_options_of_the_command_line() {
         test.setup("echo 1 > $NAME").observe("cat $NAME")
     };
     let report = |test: Test| test.report().expect("it runs").0;
-    assert_eq!(report(test(":")).outcome(true), Outcome::Failed);
-    assert_eq!(report(test(":").integrity()).outcome(true), Outcome::Passed);
+    assert_eq!(report(test(":")).outcome(true), TestOutcome::Failed);
+    assert_eq!(
+        report(test(":").integrity()).outcome(true),
+        TestOutcome::Passed
+    );
     assert_ne!(report(test(":").known("+[1]")).set_aside, 0);
     let twice = "sync .; echo 3 > new; sync new; mv new f; sync .";
-    assert_eq!(report(test(twice)).outcome(true), Outcome::Failed);
+    assert_eq!(report(test(twice)).outcome(true), TestOutcome::Failed);
     assert_eq!(
         report(test(twice).in_between()).outcome(true),
-        Outcome::Passed
+        TestOutcome::Passed
     );
     // On ext4, the sync of a new file also persists its directory entry.
     let create = || Test::new(["sh", "-c", "touch f; sync f; echo 1"]).observe("ls");

@@ -3,7 +3,7 @@
 use std::fs;
 
 use afterimage_prerequisites::{program, require};
-use afterimage_recorder::{Outcome, Test};
+use afterimage_recorder::{Test, TestOutcome};
 use serde_json::Value;
 
 use super::Shell;
@@ -302,10 +302,10 @@ fn a_test_with_a_copy_needs_no_check() {
     let sed = || Test::new(["sed", "-i", "s/v/w/", "save"]);
     let outcome = |test: Test| test.report().expect("it runs").0.outcome(true);
     let file = shell.path().join("save");
-    assert_eq!(outcome(sed().copy(&file)), Outcome::Failed);
+    assert_eq!(outcome(sed().copy(&file)), TestOutcome::Failed);
     assert_eq!(
         outcome(sed().setup("echo v > save").old_or_new()),
-        Outcome::Failed
+        TestOutcome::Failed
     );
     // A check takes the place of the default, in either order.
     let exists = |dir: &std::path::Path, _: &[String]| {
@@ -313,8 +313,14 @@ fn a_test_with_a_copy_needs_no_check() {
         read.map(drop).map_err(|error| error.to_string())
     };
     let sed = || sed().integrity();
-    assert_eq!(outcome(sed().copy(&file).check(exists)), Outcome::Passed);
-    assert_eq!(outcome(sed().check(exists).copy(&file)), Outcome::Passed);
+    assert_eq!(
+        outcome(sed().copy(&file).check(exists)),
+        TestOutcome::Passed
+    );
+    assert_eq!(
+        outcome(sed().check(exists).copy(&file)),
+        TestOutcome::Passed
+    );
 }
 
 #[test]

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 use std::time::Duration;
 
-pub use afterimage_disk::__private::Ailment;
-use afterimage_disk::__private::HealthRecord;
+pub use afterimage_disk::health::Ailment;
+use afterimage_disk::health::HealthRecord;
 
 use super::machine_faults::MachineFault;
 use super::world::now;

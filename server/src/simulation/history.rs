@@ -8,8 +8,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::sync::Arc;
 
-use afterimage_madsim::__private::quietly;
-use afterimage_madsim::{compute, disk, step};
+use afterimage_madsim::{compute, disk, quietly, step};
 
 use super::checked::{Checked, split_index};
 use super::dice::{Dice, Stream};

@@ -6,8 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use afterimage_madsim::__private::quietly;
-use afterimage_madsim::{compute, disk};
+use afterimage_madsim::{compute, disk, quietly};
 use madsim::runtime::Handle;
 
 use super::checked::Checked;

@@ -39,7 +39,6 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use std::{fmt, io};
 
-use afterimage_madsim::__private::{default_shrink_time, show_progress};
 pub use afterimage_madsim::{Error, Fs, Report, Test};
 
 pub use self::dice::Dice;
@@ -176,7 +175,7 @@ impl<M: 'static> Simulation<M> {
     /// With the shrunk failure and the command that replays it.
     #[track_caller]
     pub fn run(&self) -> Report {
-        match self.run_as(show_progress(self.test.clone())) {
+        match self.run_as(self.test.clone().show_progress()) {
             Ok(report) => {
                 eprintln!("{report}");
                 report
@@ -197,7 +196,7 @@ impl<M: 'static> Simulation<M> {
 
     #[track_caller]
     fn run_as(&self, test: Test) -> Result<Report, Error> {
-        let test = default_shrink_time(test, SHRINK_TIME);
+        let test = test.default_shrink_time(SHRINK_TIME);
         let (service, has_changed) = (self.service(), AtomicBool::new(false));
         // Each seed draws only some kinds of faults.
         let report = test.allow_unfired_faults().try_run(|| async {

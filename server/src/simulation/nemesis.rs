@@ -3,7 +3,6 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use afterimage_madsim::__private::hang_reads;
 use afterimage_madsim::{Crash, CrashPoint, DiskConfig, NodeDisk, step, stop_faults};
 use madsim::net::NetSim;
 use madsim::runtime::Handle;
@@ -241,7 +240,7 @@ impl<'a> Nemesis<'a> {
                 Ailment::DiskHangs
             }
             Endless::ReadsHang => {
-                hang_reads(&disk);
+                disk.hang_reads();
                 Ailment::ReadsHang
             }
             Endless::MachineHangs => {

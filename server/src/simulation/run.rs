@@ -4,8 +4,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use std::{env, fmt};
 
-use afterimage_madsim::__private::quietly;
-use afterimage_madsim::{NodeDisk, step};
+use afterimage_madsim::{NodeDisk, quietly, step};
 use madsim::task::{JoinHandle, spawn};
 use madsim::time::{sleep, timeout};
 

@@ -7,8 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use afterimage_madsim::__private::quietly;
-use afterimage_madsim::{NodeDisk, blocking, disk};
+use afterimage_madsim::{NodeDisk, blocking, disk, quietly};
 use madsim::rand::{Rng, thread_rng};
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::task::NodeId as Machine;

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use afterimage_madsim::__private::hang_reads;
 use afterimage_madsim::{Crash, Error, NodeDisk, Test};
 use afterimage_server::engine::rule::Rule;
 use afterimage_server::simulation::parts::{
@@ -124,7 +123,7 @@ fn a_leader_whose_reads_hang_reports_gives_way_and_saves_snapshots() {
         fill(&mut client, 90).await;
         world.calm_down();
         sleep(ELECTION_TIMEOUT).await;
-        hang_reads(&NodeDisk::of(world.machine(LEADER)));
+        NodeDisk::of(world.machine(LEADER)).hang_reads();
         Handle::current().restart(world.machine(behind));
         // Until the scrub hangs too.
         sleep(15 * ELECTION_TIMEOUT).await;
@@ -155,7 +154,7 @@ fn a_leader_whose_machine_waits_for_a_hung_read_hands_over() {
         while client.status(NodeId(2)).await.unwrap().applied_index.0 < base + 3 {
             sleep(ELECTION_TIMEOUT / 20).await;
         }
-        hang_reads(&NodeDisk::of(world.machine(LEADER)));
+        NodeDisk::of(world.machine(LEADER)).hang_reads();
         let read = timeout(8 * ELECTION_TIMEOUT, client.read("any")).await;
         assert!(matches!(read, Ok(Ok(_))), "no read: {read:?}");
     });

@@ -11,7 +11,7 @@ use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use afterimage_madsim::Failure;
+use afterimage_madsim::FailedSeed;
 use afterimage_server::simulation::{Error, Simulation, Test};
 use afterimage_server::{InMemory, Index, State};
 use serde::{Deserialize, Serialize};
@@ -76,7 +76,7 @@ fn jobs(other: &'static str) -> Simulation<InMemory<Jobs>> {
 }
 
 #[track_caller]
-fn failure<M: 'static>(simulation: Simulation<M>, parts: &[&str]) -> Box<Failure> {
+fn failure<M: 'static>(simulation: Simulation<M>, parts: &[&str]) -> Box<FailedSeed> {
     let Err(Error::Failed(failure)) = simulation.try_run() else {
         panic!("not found: {parts:?}");
     };

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError, mpsc};
 use std::thread;
 
-use afterimage_disk::__private::{ThreadRefused, spawn_workers};
+use afterimage_disk::parallel::{ThreadRefused, spawn_workers};
 
 /// Calls `work(n)` for each `n` in `0..total` on `jobs` threads. Calls `take(n, result)` on the
 /// calling thread, in the order of `n` and without gaps.

@@ -2,13 +2,13 @@
 //! digest (a hash of the run), the checkers, the counters and the trace. At the end it makes the
 //! report. It is unrelated to the crate `afterimage-recorder`, which records real programs.
 
-use afterimage_disk::__private::{FateRow, power_cut_with_rows, safe_line};
+use afterimage_disk::diagnostic::safe_line;
 use afterimage_host::{Event, NodeId, Role};
 
 use crate::check::all::Checkers;
 use crate::check::available::Resources;
 use crate::check::{ClusterModel, Exemption, Fact, Observation};
-use crate::disk::{CrashReport, Fates, OpOutcome, SimFs};
+use crate::disk::OpOutcome;
 use crate::model::fault_model::{UNNOTICED_LOSS, UnnoticedLoss, WAITS_FOR_REPAIR, WaitCause};
 use crate::model::idle_steps::StepEffects;
 use crate::model::memory::TraceSink;
@@ -259,19 +259,6 @@ impl Recorder {
     /// Whether details are kept with which a failure can be explained.
     pub fn has_walkthrough(&self) -> bool {
         self.walkthrough.is_some()
-    }
-
-    /// Cuts the power of the disk. The caller records the report.
-    pub fn cut_power(&mut self, disk: &SimFs, fates: &Fates) -> CrashReport {
-        let (report, rows) = power_cut_with_rows(disk, fates);
-        self.keep_fates(rows);
-        report
-    }
-
-    pub fn keep_fates(&mut self, rows: Vec<FateRow>) {
-        if let Some(walkthrough) = &mut self.walkthrough {
-            walkthrough.keep_fates(rows);
-        }
     }
 
     /// Adds the events of a *probe*, a trial recovery on a copy of a disk, to the walkthrough. The

@@ -41,7 +41,7 @@ impl RecoveryProbe {
     ) -> TraceEvent {
         self.disk.record_ops(recorder.has_walkthrough());
         let mut events = Vec::new();
-        let contents = self.recover_twice(recorder, &mut events, recover);
+        let contents = self.recover_twice(&mut events, recover);
         events.extend(self.disk.take_ops().into_iter().map(TraceEvent::Disk));
         recorder.add_probe_events(events);
         TraceEvent::Reopened { contents }
@@ -50,7 +50,6 @@ impl RecoveryProbe {
     /// `until_cut` gets the file operations of the first recovery, and the power cut.
     fn recover_twice(
         &self,
-        recorder: &mut Recorder,
         until_cut: &mut Vec<TraceEvent>,
         recover: impl AsyncFn(Host) -> Result<Contents, Error>,
     ) -> Result<Contents, Complaint> {
@@ -92,7 +91,7 @@ impl RecoveryProbe {
             }
         }
         until_cut.extend(disk.take_ops().into_iter().map(TraceEvent::Disk));
-        let report = recorder.cut_power(disk, &Fates::Random(*draw));
+        let report = disk.power_cut(&Fates::Random(*draw));
         until_cut.push(TraceEvent::PowerCut(report));
         let (_, second) = start_recovery(2);
         let mut second = pin!(second);

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock, mpsc};
 use std::thread;
 use std::time::Duration;
 
-use afterimage_disk::__private::without_real_changes;
+use afterimage_disk::real_io::without_real_changes;
 use afterimage_host::NodeId;
 
 use crate::execute::abort;
@@ -192,7 +192,7 @@ fn run_within(
     on_text: &mut dyn FnMut(&str),
 ) -> Result<RunReport, String> {
     // Here, so that the wait for another run does not look like a hang.
-    let _run = afterimage_disk::__private::begin_run(|| plan.seed);
+    let _run = afterimage_disk::interposer::begin_run(|| plan.seed);
     let (sender, receiver) = mpsc::sync_channel(1);
     let calls = Arc::new(Calls::default());
     let (own_plan, own_calls) = (plan.clone(), calls.clone());
@@ -222,7 +222,7 @@ fn run_within(
     };
     let name = format!("seed-{:#x}", plan.seed);
     if let Err(e) = thread::Builder::new().name(name).spawn(body) {
-        afterimage_disk::__private::ThreadRefused(e).raise();
+        afterimage_disk::parallel::ThreadRefused(e).raise();
     }
     let (mut watcher, mut text_len) = (Watcher::default(), 0);
     let detail = loop {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use afterimage_disk::__private::{Effect, FateRow};
+use afterimage_disk::disk::{Effect, FateRow};
 use afterimage_host::{EntryId, Event, Index, Reply, Term, Why};
 use serde_json::{Value, json};
 
@@ -37,7 +37,7 @@ impl Walkthrough {
         let mut events = Vec::new();
         let mut nodes = BTreeSet::new();
         for (at, line) in self.events.iter().enumerate() {
-            let mut event = event_json(line, &self.fates_at(at), &links);
+            let mut event = event_json(line, self.fates_at(at), &links);
             if !self.timed {
                 // Without simulated time, the events are drawn a millisecond apart.
                 event["t"] = json!(at * 1000);

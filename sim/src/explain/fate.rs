@@ -1,6 +1,6 @@
 //! Says what a power cut did to an unsynced change: its *fate*.
 
-use afterimage_disk::__private::{Effect, FateRow};
+use afterimage_disk::disk::{Effect, FateRow};
 
 use crate::disk::{OpKind, OpRecord};
 use crate::model::trace::names::short;
@@ -86,8 +86,6 @@ impl<'a> Fate<'a> {
 mod tests {
     use std::path::Path;
 
-    use afterimage_disk::__private::power_cut_with_rows;
-
     use super::*;
     use crate::disk::{Fates, SimFs};
 
@@ -97,8 +95,7 @@ mod tests {
         let (fs, name) = (disk.boot(), "a -> b @1+2 zeroed");
         let file = fs.create_new(Path::new(name)).unwrap();
         file.write_at(b"abc", 0).unwrap();
-        let (report, rows) = power_cut_with_rows(&disk, &Fates::Lose);
-        assert_eq!(report.fates.len(), rows.len());
+        let rows = disk.power_cut(&Fates::Lose).fates;
         let words = Vec::from_iter(Fate::lost(&rows).map(|fate| fate.in_words()));
         let expected = ["the creation of", "what was written to", "the length of"];
         assert_eq!(words, expected.map(|what| format!("{what} `{name}`")));

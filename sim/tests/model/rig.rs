@@ -363,7 +363,8 @@ impl Rig {
         self.running = None;
         let report = self.disk.power_cut(&Fates::Random(self.fates));
         self.is_all_synced = true;
-        self.note("power cut", &report.fates);
+        let lines = report.fates.iter().map(|row| &row.line);
+        self.note("power cut", &Vec::from_iter(lines));
     }
 
     /// Reopens the store after an error, keeping the page cache. The error must be an injected one.

@@ -1,9 +1,7 @@
 //! Follows the nodes' disks: records their operations, makes unsynced changes durable as they age if the
 //! plan asks for that, and notes what a power cut loses.
 
-use afterimage_disk::disk::{
-    FLUSH_EVERY_US, Fates, Keep, OpRecord, date_operations, expire_changes,
-};
+use afterimage_disk::disk::{FLUSH_EVERY_US, Fates, Keep, OpRecord};
 use afterimage_guest::LayerLosses;
 use afterimage_host::NodeId;
 use afterimage_sim::execute::world::Members;
@@ -34,7 +32,7 @@ impl ProgramRun {
         let now_us = self.world.now_us;
         let ops = hardware.disk.take_ops();
         if !ops.is_empty() {
-            date_operations(&hardware.disk, now_us);
+            hardware.disk.date_operations(now_us);
         }
         for op in &ops {
             let is_opening = !self.world.machine(id).is_up() || self.stage == Stage::Starting;
@@ -79,8 +77,11 @@ impl ProgramRun {
             if now_us.is_multiple_of(FLUSH_EVERY_US) {
                 self.take_turn(node, Turn::FlushMaps);
             }
-            expire_changes(&self.world.machine(node).disk, now_us);
-            expire_changes(self.guests[node].machine.container_disk(), now_us);
+            self.world.machine(node).disk.expire_changes(now_us);
+            self.guests[node]
+                .machine
+                .container_disk()
+                .expire_changes(now_us);
         }
     }
 

@@ -1,18 +1,18 @@
 //! Old changes become durable without a sync.
 
 use super::*;
-use crate::disk::{AgeLimits, date_operations, expire_changes, power_cut_with_rows};
+use crate::disk::AgeLimits;
 
 const SECOND_US: u64 = 1_000_000;
 
 impl Rig {
     fn run_at(&mut self, second: u64, script: &str) {
         self.run(script);
-        date_operations(&self.disk, second * SECOND_US);
+        self.disk.date_operations(second * SECOND_US);
     }
 
     fn worst_at(&self, now_us: u64) -> String {
-        expire_changes(&self.disk, now_us);
+        self.disk.expire_changes(now_us);
         self.left_by(&Fates::Lose)
     }
 }
@@ -110,7 +110,7 @@ fn ext4_and_xfs_write_early_only_if_a_block_is_not_allocated_yet() {
         if is_renamed {
             rig.run("rename t f");
         }
-        date_operations(&rig.disk, 0);
+        rig.disk.date_operations(0);
         rig.worst_at(age_s * SECOND_US)
     };
     for (profile, is_renamed, early_s, late_s) in [
@@ -150,7 +150,7 @@ fn nothing_expires_on_posix_worst_or_after_an_error() {
     assert_eq!(rig.worst_at(999 * SECOND_US), "f=A5");
     rig.run_at(999, "create g");
     rig.fail("create h", "create", FaultKind::Erofs);
-    expire_changes(&rig.disk, u64::MAX);
+    rig.disk.expire_changes(u64::MAX);
     assert_eq!(rig.durable(), "f=A5");
 }
 
@@ -161,7 +161,7 @@ fn a_later_change_of_an_old_file_stays_pending_across_a_kill() {
     rig.run_at(20, "kill; write f B5; write f @0 C1");
     assert_eq!(rig.worst_at(50 * SECOND_US), "f=A5");
     rig.run_at(50, "rename f g");
-    let (_, rows) = power_cut_with_rows(&rig.disk, &Fates::Lose);
+    let rows = rig.disk.power_cut(&Fates::Lose).fates;
     let times = BTreeSet::from_iter(rows.iter().map(|row| row.made_us));
     assert_eq!(times, [20, 50].map(|s| Some(s * SECOND_US)).into());
     // The numbers of the operations begin again, and must not get the times of earlier ones.
@@ -189,7 +189,7 @@ fn an_expiry_leaves_what_a_sync_at_that_age_could_have_left() {
             let mut timed = Rig::after_on(profile, "");
             for (number, step) in (0..).zip(steps) {
                 timed.run_at(number * gap_s, step);
-                expire_changes(&timed.disk, number * gap_s * SECOND_US);
+                timed.disk.expire_changes(number * gap_s * SECOND_US);
                 let mut synced = Rig::after_on(profile, "");
                 for (earlier, step) in (0..=number).zip(steps) {
                     synced.run(step);

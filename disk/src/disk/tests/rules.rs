@@ -15,6 +15,10 @@ fn keeping(keep: &str) -> Fates {
 }
 
 /// Rule 1: a sync persists its scope.
+fn lines(report: &CrashReport) -> Vec<&str> {
+    report.fates.iter().map(|row| &*row.line).collect()
+}
+
 #[test]
 fn a_synced_file_in_a_synced_directory_survives() {
     check(
@@ -221,8 +225,8 @@ fn a_write_may_leave_a_length_from_its_middle() {
     let report = rig.disk.power_cut(&keeping("5[0]#0"));
     assert_eq!(rig.durable(), "f=A5000 B120 .3072");
     assert_eq!(report.keep.to_string(), "5[0]#0");
-    let line = "lost  .5    size          f 5000 -> 10000 at 8192".to_owned();
-    assert!(report.fates.contains(&line), "{:#?}", report.fates);
+    let line = "lost  .5    size          f 5000 -> 10000 at 8192";
+    assert!(lines(&report).contains(&line), "{report:#?}");
 }
 
 #[test]
@@ -321,7 +325,7 @@ fn effects_name_the_incarnation_they_come_from() {
     let rig = Rig::after("create f; write f A100; kill; write f B600; kill; unlink f");
     let report = rig.disk.power_cut(&keeping("1.1,1.2[0],2.1#"));
     assert_eq!(
-        report.fates,
+        lines(&report),
         [
             "kept  1.1   create        f",
             "kept  1.2   sector 0      f @0+100",
@@ -344,7 +348,7 @@ fn a_report_says_why_bytes_are_gone() {
     // Operation 2 is the `sync_dir`, which has nothing to keep. So everything is lost.
     let report = rig.disk.fork().power_cut(&keeping("2[1]g[0]"));
     assert_eq!(
-        report.fates,
+        lines(&report),
         [
             "lost  .3    sectors 0..2  h @0+1100 past the end",
             "lost  .3    size          h 0 -> 1100",
@@ -356,7 +360,7 @@ fn a_report_says_why_bytes_are_gone() {
     );
     let report = rig.disk.power_cut(&keeping("3[1]#g[0],6"));
     assert_eq!(
-        report.fates[..4],
+        lines(&report)[..4],
         [
             "lost  .3    sector 0      h @0+512 garbage",
             "kept  .3    sector 1      h @512+512",

@@ -207,7 +207,7 @@ impl<'a> Recorded<'a> {
     }
 
     /// The crash of the last process that leaves the same files as this one of the recording.
-    fn crash_of(&self, crash: &explain::Crash) -> Option<Crash> {
+    fn crash_of(&self, crash: &explain::CrashSpec) -> Option<Crash> {
         let before = self.numbers.get(self.last_start()..crash.at)?;
         let acks = before.iter().filter(|number| number.is_none()).count();
         let done = before.iter().rev().find_map(|number| *number);

@@ -233,7 +233,7 @@ impl Replay {
                 let CrashReport { lost, kept, .. } = report;
                 self.add_line("CRASH", &format!("lost={lost} kept={kept}"));
                 for fate in report.fates {
-                    self.trace += &format!("       {fate}\n");
+                    self.trace += &format!("       {}\n", fate.line);
                 }
             }
             CrashKind::Kill => {

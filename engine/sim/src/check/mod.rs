@@ -13,7 +13,6 @@ mod stored;
 #[cfg(test)]
 pub(crate) mod testing;
 
-use afterimage_disk::__private::power_cut_with_rows;
 use afterimage_engine::repair::{Envelope, Position};
 use afterimage_engine::{Event, Index, NodeId};
 use afterimage_sim::check::{
@@ -163,8 +162,7 @@ pub(crate) fn check_snapshot(
         && is_lost
         && let Some(walkthrough) = recorder.walkthrough()
     {
-        let (cut, rows) = power_cut_with_rows(&disk.fork(), &Fates::Lose);
-        walkthrough.keep_fates(rows);
+        let cut = disk.fork().power_cut(&Fates::Lose);
         walkthrough.fail_next_record_by(cut);
     }
 }

@@ -1,6 +1,5 @@
 //! Checks that a member of the engine does not keep more on its disk than its options allow.
 
-use afterimage_disk::__private::deleted_open_files;
 use afterimage_engine::NodeId;
 use afterimage_sim::check::DiskDamage;
 use afterimage_sim::disk::{FaultKind, OpOutcome};
@@ -93,7 +92,7 @@ fn idle_member(run: &EngineRun, node: NodeId) -> Option<IdleMember> {
         is_leader: machine.status.leader,
         has_lagging_follower: machine.status.leader && run.world.ids().into_iter().any(lags),
         may_pause_saves: run.hooks.of(node).waste.may_pause_saves,
-        deleted_open_files: deleted_open_files(&machine.disk),
+        deleted_open_files: machine.disk.deleted_open_files(),
         cached_bytes: status.cached_bytes as u64,
         hint: has_hint.then(|| stored::hint(&machine.disk)),
     })

@@ -69,7 +69,6 @@ impl<'a> Promises<'a> {
         mut recording: Recording,
         checkpoints: Vec<single::Checkpoint>,
     ) -> (Recording, Self) {
-        let mut details = recording.take_details();
         let mut operations = recording.events.into_iter();
         let mut copied = 0;
         let mut events: Vec<Event> = Vec::new();
@@ -106,17 +105,16 @@ impl<'a> Promises<'a> {
         }
         let is_operation = |at: &usize| !matches!(events[at - 1].op, Op::Print { .. });
         let places = Vec::from_iter((1..=events.len()).filter(is_operation));
-        for detail in &mut details {
+        for detail in &mut recording.details {
             let Detail::Ranges { at, .. } = detail else {
                 unreachable!("a tape records only the ranges of syncs");
             };
             *at = places[*at - 1];
         }
-        let mut recording = Recording {
+        let recording = Recording {
             events,
             ..recording
         };
-        recording.set_details(&details);
         let promises = Promises {
             store,
             promised,

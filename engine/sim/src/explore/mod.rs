@@ -18,7 +18,7 @@ use afterimage_sim::run::RunOptions;
 use afterimage_sim::verdict::Verdict;
 
 use crate::single;
-pub use afterimage_disk::explore::{Bounds, Counts, CrashKind, Level, Op, Place};
+pub use afterimage_disk::explore::{Bounds, Counts, CrashKind, Level, Place, PointOp};
 use afterimage_disk::explore::{FailedRecovery, Point, RecoveryRun, SystemUnderTest, search};
 pub use explained::explain_workload;
 use recovery_run::{FoundViolation, Promised};

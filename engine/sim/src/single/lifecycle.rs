@@ -230,7 +230,7 @@ impl Single {
     /// Cuts the power for this step, and writes into the step what survived, for the replay.
     pub(super) fn cut_power(&mut self, step_index: usize) {
         self.up = None;
-        let report = (self.recorder).cut_power(&self.disk, &self.plan.fates(step_index));
+        let report = self.disk.power_cut(&self.plan.fates(step_index));
         let action = &mut self.plan.steps[step_index].action;
         action.set_keep(Some(report.keep.clone()));
         self.settled = true;

@@ -4,7 +4,6 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use afterimage_disk::__private::power_cut_with_rows;
 use afterimage_engine::format::parse_segment_name;
 use afterimage_engine::fs::Fs;
 use afterimage_engine::raft::LogView;
@@ -104,11 +103,10 @@ impl Single {
         // Only a failure is worth the time for a report, so its power cut is repeated.
         if let Some(fates) = trial.fates.take().filter(|_| is_explained) {
             trial.copy = self.disk.fork();
-            let (cut, rows) = power_cut_with_rows(&trial.copy, &fates);
+            let cut = trial.copy.power_cut(&fates);
             let opened = trial.open(NODE);
             let contents = opened.and_then(|(store, _)| contents::read(&store));
             let walkthrough = self.recorder.walkthrough().expect("it was asked above");
-            walkthrough.keep_fates(rows);
             walkthrough.fail_by_trial(NODE, cut, contents.map_err(|error| Complaint::of(&error)));
         }
         self.violate(finding);

@@ -4,7 +4,7 @@ use std::io;
 use std::ops::Range;
 use std::path::Path;
 
-use afterimage_disk::disk::{OpenFile, is_injected, next_number};
+use afterimage_disk::disk::{OpenFile, is_injected};
 use libc::c_long;
 use rustix::io::Errno;
 
@@ -25,7 +25,7 @@ impl Kernel<'_> {
         let written = self.write_back_small_maps();
         if let Some(sites) = self.hardware.sites.as_mut().filter(|_| !is_sync) {
             let thread = &self.system.threads[self.system.current];
-            let operation = next_number(&self.system.data.disk);
+            let operation = self.system.data.disk.next_op_number();
             sites.note(thread.tracee, thread.id, operation);
         }
         self.disk_result(written)

@@ -3,7 +3,6 @@
 use std::os::unix::fs::MetadataExt;
 use std::{fs, io, mem};
 
-use afterimage_disk::disk::pages_of_failed_syncs;
 use afterimage_disk::fs::SyncMode;
 use afterimage_syscalls::{Call, Map};
 use libc::*;
@@ -64,7 +63,7 @@ impl Kernel<'_> {
     /// `mprotect` with `PROT_WRITE`.
     pub(super) fn make_writable(&mut self, Call { number, args }: Call) -> Handled {
         let needs_look = |mapped: &MappedFile| {
-            !mapped.was_writable || !pages_of_failed_syncs(&mapped.file).is_empty()
+            !mapped.was_writable || !mapped.file.pages_of_failed_syncs().is_empty()
         };
         if !self.system.data.mapped.values().any(needs_look) {
             return Ok(State::Continues);
@@ -140,7 +139,7 @@ impl Kernel<'_> {
     /// changes no byte.
     pub(in crate::kernel) fn watch_unsaved_pages(&mut self) -> io::Result<()> {
         let has_unsaved = |mapped: &MappedFile| {
-            mapped.was_writable && !pages_of_failed_syncs(&mapped.file).is_empty()
+            mapped.was_writable && !mapped.file.pages_of_failed_syncs().is_empty()
         };
         if !self.system.data.mapped.values().any(has_unsaved) {
             return Ok(());
@@ -156,7 +155,7 @@ impl Kernel<'_> {
                 let Some(mapped) = data.mapped.get_mut(&inode).filter(|_| map.is_writable) else {
                     continue;
                 };
-                for &offset in pages_of_failed_syncs(&mapped.file).range(map.bytes()) {
+                for &offset in mapped.file.pages_of_failed_syncs().range(map.bytes()) {
                     let address = map.addresses.start + (offset - map.offset);
                     let page = MappedPage {
                         process,

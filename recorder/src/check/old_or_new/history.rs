@@ -5,7 +5,7 @@ mod others;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use afterimage_disk::disk::{Kind, SimFs, entries_at};
+use afterimage_disk::disk::{Kind, SimFs};
 
 use super::successors::{Candidates, Successors, Written};
 use super::{Content, FILE, OldOrNew, Rule, Untestable, Version, files};
@@ -135,7 +135,7 @@ impl History {
 
     /// Takes the files at this path and below it as complete, and returns them.
     fn note_saved(&mut self, path: &str, disk: &SimFs) -> Vec<(String, Content)> {
-        let entries = entries_at(disk, path);
+        let entries = disk.entries_at(path);
         let files = Vec::from_iter(
             files(&entries)
                 .into_iter()

@@ -3,7 +3,7 @@
 //! with the report of a simulated run is in `afterimage_sim::explain::page`.
 
 use afterimage_disk::diagnostic::PLAIN;
-use afterimage_disk::explain::Report;
+use afterimage_disk::explain::FindingsText;
 use afterimage_disk::numbers::plural;
 use afterimage_recorder::{FindingList, TestResult, TextOptions, listed_findings};
 use afterimage_sim::explain::page::Page;
@@ -23,7 +23,7 @@ pub fn of_program(result: &TestResult<'_>) -> Result<String, Error> {
     let program = result.recording.command.join(" ");
     // Each part is a recording with its findings.
     let part = |recording, findings| {
-        Report {
+        FindingsText {
             recording,
             findings,
         }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use afterimage_disk::__private::{Ailment, HealthRecord};
+use afterimage_disk::health::{Ailment, HealthRecord};
 use afterimage_host::NodeId;
 
 use super::{Link, Resources, Scene};

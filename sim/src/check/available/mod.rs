@@ -16,7 +16,7 @@ mod health;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use afterimage_disk::__private::Ailment;
+use afterimage_disk::health::Ailment;
 use afterimage_host::{Event, Index, NodeId};
 
 use self::calls::Calls;

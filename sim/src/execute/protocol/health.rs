@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use afterimage_disk::__private::Ailment;
+use afterimage_disk::health::Ailment;
 use afterimage_host::NodeId;
 use afterimage_host::knob::Knob;
 

@@ -1,7 +1,5 @@
 //! Tells a long run from an endless one, and ends a run that would take too much memory.
 
-use afterimage_disk::__private::allocated_bytes;
-
 use super::clients::Clients;
 use super::{ClusterWorld, Hooks};
 use crate::execute::watchdog;
@@ -53,7 +51,7 @@ impl Length {
         let disk_bytes = world
             .machines
             .iter()
-            .map(|it| allocated_bytes(&it.disk))
+            .map(|it| it.disk.allocated_bytes())
             .sum();
         let heals = world
             .plan

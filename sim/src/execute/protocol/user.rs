@@ -1,6 +1,7 @@
 //! A user's protocol as a subject: its scenarios, its seeded bugs, and the run of its members.
 
-use afterimage_disk::__private::{Callers, INTERPOSER, has_failed_operation, take_escape};
+use afterimage_disk::disk::Callers;
+use afterimage_disk::interposer::{INTERPOSER, take_escape};
 use afterimage_host::{Host, NodeId};
 
 use super::calls::panic_in_words;
@@ -190,7 +191,7 @@ impl Hooks for UserHooks {
             _ => return,
         };
         let disk = &run.world.machine(node).disk;
-        if has_failed_operation(disk) && !disk.crash_fired() {
+        if disk.has_failed_operation() && !disk.crash_fired() {
             (outcome.panic, outcome.error) = (None, Some(AfterFault(text).into()));
         }
     }

@@ -3,7 +3,7 @@
 //! An implementation owns a [`World`] and its own state. It calls the world's methods directly. The
 //! functions of the world that may stop a member or add a record call it back through this trait.
 
-use afterimage_disk::__private::FateRow;
+use afterimage_disk::disk::FateRow;
 use afterimage_host::NodeId;
 
 use super::World;

@@ -4,7 +4,6 @@
 //! cut at the chosen one. A step with `during` first *waits* for that moment, and is armed then.
 //! The members' implementation sees that the cut has fired, and calls `cut_power`.
 
-use afterimage_disk::__private::power_cut_with_rows;
 use afterimage_host::{Event, NodeId};
 
 use super::{Members, Stop, World};
@@ -88,11 +87,10 @@ pub fn lose_power(members: &mut impl Members, node: NodeId, mut fates: Fates) ->
     }
     let was_running = !members.world_mut().machine(node).is_down();
     members.stop(node, Stop::PowerCut);
-    let (report, rows) = power_cut_with_rows(&members.world_mut().machine(node).disk, &fates);
+    let report = members.world_mut().machine(node).disk.power_cut(&fates);
     let kept_elsewhere = members.cut_power_of_other_disks(node, &fates);
-    members.note_fates(node, &rows);
+    members.note_fates(node, &report.fates);
     let world = members.world_mut();
-    world.recorder.keep_fates(rows);
     // The recorder counts only a cut that finds unsynced writes. A user's protocol may never
     // have any between two calls, and still loses its memory.
     if world.traits.is_foreign && was_running && report.lost + report.kept == 0 {

@@ -230,12 +230,12 @@ fn trace_lines(run: &History, at: EventIndex) -> Vec<String> {
     };
     let mut lines = vec![time + &text];
     let fates = power_cut(run.event(at)).map_or(&[][..], |cut| &cut.fates);
-    let compact = |fate: &String| Vec::from_iter(short_all(fate).split_whitespace()).join(" ");
+    let compact = |fate: &str| Vec::from_iter(short_all(fate).split_whitespace()).join(" ");
     lines.extend(
         fates
             .iter()
             .take(FATES_MAX)
-            .map(|fate| format!("- {}", compact(fate))),
+            .map(|fate| format!("- {}", compact(&fate.line))),
     );
     lines.extend(
         (fates.len() > FATES_MAX).then(|| format!("- and {} more", fates.len() - FATES_MAX)),

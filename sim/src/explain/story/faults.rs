@@ -2,7 +2,7 @@
 //! shrunk plan, all of them are needed for the failure. `store.rs` does the same for a single
 //! store.
 
-use afterimage_disk::__private::FateRow;
+use afterimage_disk::disk::FateRow;
 use afterimage_host::NodeId;
 
 use super::history::{EventIndex, Events, History, power_cut};
@@ -159,7 +159,7 @@ fn step_note(run: &History, at: EventIndex, step: &Executed) -> Option<Note> {
 pub(super) fn power_cut_on_copy(run: &History) -> Option<Note> {
     let mut cuts = run.events(0..run.failed_at).pick(power_cut);
     let (at, _) = cuts.find(|(at, _)| run.is_on_copy(*at))?;
-    let (node, losses) = (run.node(at)?, losses(&run.walkthrough.fates_at(at)));
+    let (node, losses) = (run.node(at)?, losses(run.walkthrough.fates_at(at)));
     let text = if run.is_on_copy(at - 1) {
         format!(
             "The simulator tries the same open on a copy of n{node}'s disk, and cuts the power \
@@ -181,7 +181,7 @@ fn power_cut_note(run: &History, node: NodeId, step_at: EventIndex) -> Option<No
     let (at, _) = immediate.or_else(|| later.next())?;
     let text = format!(
         "The power of n{node} is cut. {}",
-        losses(&run.walkthrough.fates_at(at))
+        losses(run.walkthrough.fates_at(at))
     );
     Some(Note::new(at, Tone::Fault, text).related_to([step_at]))
 }

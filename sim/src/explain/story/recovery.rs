@@ -85,7 +85,7 @@ pub(super) fn explain_unstored_snapshot(run: &History, node: NodeId) -> Option<E
     let cause = snapshot.file(run)?.early_rename();
     let symptom = format!(
         "The simulator cuts the power on a copy of n{node}'s disk. {}",
-        losses(&run.walkthrough.fates_at(run.failed_at))
+        losses(run.walkthrough.fates_at(run.failed_at))
     );
     Some(Explanation {
         finding: format!(

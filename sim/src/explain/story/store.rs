@@ -98,10 +98,7 @@ fn stop_note(run: &History, at: EventIndex) -> Option<Note> {
         _ if run.is_on_copy(at) => return None,
         TraceEvent::Fault { kind: ABANDONED } => "The host gives the snapshot up.".to_owned(),
         TraceEvent::PowerCut(_) => {
-            format!(
-                "The power is cut. {}",
-                losses(&run.walkthrough.fates_at(at))
-            )
+            format!("The power is cut. {}", losses(run.walkthrough.fates_at(at)))
         }
         // The note of the `restart` step mentions this kill.
         TraceEvent::Killed if at > 0 && is_restart_of_running(run, at - 1) => return None,

@@ -4,7 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use afterimage_disk::__private::{Callers, Topic};
+use afterimage_disk::diagnostic::Topic;
+use afterimage_disk::disk::Callers;
 use afterimage_host::NodeId;
 
 use super::history::{EventIndex, Events, History, power_cut, syncs};
@@ -195,7 +196,7 @@ fn early_output(run: &History, calls: &Calls, story: &Story) -> Option<Suspect> 
             continue;
         };
         let previous_cut_at = run.latest(node, cut_at, power_cut).map_or(0, |(at, _)| at);
-        let lost: BTreeSet<EventIndex> = Fate::lost(&run.walkthrough.fates_at(cut_at))
+        let lost: BTreeSet<EventIndex> = Fate::lost(run.walkthrough.fates_at(cut_at))
             .filter_map(|fate| {
                 let operations = run.operations(node, previous_cut_at..cut_at);
                 // Several killed processes may have used one number.

@@ -364,7 +364,7 @@ impl<'a> TracedFile<'a> {
         let later = self.run.events_of(self.node, at..self.run.failed_at + 1);
         let (cut_at, _) = later.pick(power_cut).next()?;
         let names = [short(&op.path).into_owned(), self.name()];
-        Fate::lost(&self.run.walkthrough.fates_at(cut_at))
+        Fate::lost(self.run.walkthrough.fates_at(cut_at))
             .any(|fate| fate.is_of(op) && names.contains(&fate.file()))
             .then_some(cut_at)
     }

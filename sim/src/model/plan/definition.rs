@@ -90,7 +90,7 @@ impl Plan {
         disk.short_io(self.disk.short);
         disk.direct_io(self.disk.direct);
         if self.node.host.linux || self.node.detached {
-            afterimage_disk::__private::lose_errors_on_close(&disk);
+            disk.lose_errors_on_close();
         }
         disk
     }

@@ -266,7 +266,7 @@ fn write_engine_event(out: &mut String, event: &Event) -> fmt::Result {
 fn write_power_cut(out: &mut String, report: &CrashReport, margin: usize) -> fmt::Result {
     say!(out, "CRASH", "lost={} kept={}", report.lost, report.kept)?;
     for fate in &report.fates {
-        write!(out, "\n{:margin$}     {}", "", short_all(fate))?;
+        write!(out, "\n{:margin$}     {}", "", short_all(&fate.line))?;
     }
     Ok(())
 }

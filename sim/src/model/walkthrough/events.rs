@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_disk::__private::{Callers, FateRow};
+use afterimage_disk::disk::{Callers, FateRow};
 use afterimage_host::NodeId;
 
 use super::calls::Calls;
@@ -80,8 +80,6 @@ pub struct Walkthrough {
     pub(crate) lines_dropped_until_us: Option<u64>,
     /// By the index of their event.
     pub(crate) step_notes: BTreeMap<usize, StepNote>,
-    /// The data behind each line of the power cuts' reports.
-    pub fates: BTreeMap<String, FateRow>,
     /// An estimate of the memory that `events` take.
     pub bytes: u64,
     /// The number of events that `window.rs` has dropped.
@@ -148,17 +146,12 @@ impl Walkthrough {
         self.record(&reopened, /* broken */ true);
     }
 
-    pub fn keep_fates(&mut self, rows: Vec<FateRow>) {
-        (self.fates).extend(rows.into_iter().map(|row| (row.line.clone(), row)));
-    }
-
     /// What the power cut at this index has kept and lost. Empty for another event.
-    pub fn fates_at(&self, at: usize) -> Vec<FateRow> {
-        let TraceEvent::PowerCut(report) = &self.events[at].record.event else {
-            return Vec::new();
-        };
-        let rows = report.fates.iter().filter_map(|line| self.fates.get(line));
-        rows.cloned().collect()
+    pub fn fates_at(&self, at: usize) -> &[FateRow] {
+        match &self.events[at].record.event {
+            TraceEvent::PowerCut(report) => &report.fates,
+            _ => &[],
+        }
     }
 
     /// A step of a plan for one store. `text` is its line in the plan.

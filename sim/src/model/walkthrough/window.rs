@@ -83,9 +83,6 @@ impl Walkthrough {
         self.step_notes = notes
             .filter_map(|(at, note)| Some((moved(at)?, note)))
             .collect();
-        let rows = Vec::from_iter((0..self.events.len()).flat_map(|at| self.fates_at(at)));
-        self.fates.clear();
-        self.keep_fates(rows);
         // These only serve the search for a cause, which needs the whole run.
         self.calls = Calls::default();
         for (_, callers) in &self.callers {

@@ -10,7 +10,7 @@ use afterimage_host::{
 use super::super::TraceEvent;
 use super::super::text::{Style, line};
 use crate::check::testing::*;
-use crate::disk::{CrashPoint, CrashReport, FaultKind, OpKind, OpOutcome};
+use crate::disk::{CrashPoint, CrashReport, Effect, FateRow, FaultKind, OpId, OpKind, OpOutcome};
 
 fn text(stream: Stream, style: &Style) -> String {
     let lines: Vec<String> = stream
@@ -25,12 +25,21 @@ const SEGMENT: &str = "log-00000000000000000001-0000000000000002.seg";
 
 #[test]
 fn a_single_node() {
-    let fates = vec![
+    let lines = [
         format!("kept  .3    sector 1      {SEGMENT} @624+400"),
         "lost  .4    rename        snapshot-9f.tmp -> snapshot".to_owned(),
     ];
+    // A trace shows only the line of a row.
+    let fates = lines.map(|line| FateRow {
+        kept: line.starts_with("kept"),
+        op: OpId { boot: 0, n: 3 },
+        path: String::new(),
+        effect: Effect::Size,
+        line,
+        made_us: None,
+    });
     let report = CrashReport {
-        fates,
+        fates: fates.into(),
         lost: 1,
         kept: 1,
         ..CrashReport::default()
