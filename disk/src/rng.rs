@@ -1,28 +1,21 @@
 //! Random numbers for simulations. A seed gives the same numbers with every version of this crate.
 //!
 //! Each purpose, or *concern*, such as the disk or the network, has its own ChaCha8 stream. Only
-//! `seed_from_u64` and `next_u64` are used, whose output is the same in each version. Ranges
+//! `next_u64` of `rand_chacha` is used, whose output is the same from version 0.2 to 0.10. Ranges
 //! and shuffles are implemented here, because those of `rand` differ between versions. The golden
 //! test below pins the results.
 
 use std::fmt;
 use std::str::FromStr;
 
-use chacha20::ChaCha8Rng;
-use chacha20::rand_core::{Rng, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::{Rng, SeedableRng};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// A stream of random numbers.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct SimRng {
     stream: ChaCha8Rng,
-}
-
-impl Clone for SimRng {
-    fn clone(&self) -> Self {
-        let stream = ChaCha8Rng::deserialize_state(&self.stream.serialize_state());
-        SimRng { stream }
-    }
 }
 
 impl SimRng {
