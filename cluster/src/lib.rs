@@ -43,12 +43,3 @@ pub use model::{
 };
 pub use subject::{Cluster, ProgramRunner};
 
-#[doc(hidden)]
-pub mod __private {
-    pub use crate::{
-        Cluster, ClusterFile, ComposeOptions, Converted, CoreFile, Fault, Focus, Gap, GapClass,
-        GapKind, GapState, Halt, Harm, ImageOptions, KnownText, NodeFiles, ProgramFacts,
-        ProgramFinding, ProgramOutcome, ProgramRunner, Ruling, Signature, Start, TellingTime,
-        Triage, convert_compose, kind_of, millis, signature_groups, telling_time, triage,
-    };
-}

@@ -104,37 +104,6 @@ pub use membership::Membership;
 pub use store::{Batch, Options, Store};
 pub use threads::Threads;
 
-/// For the other crates of Afterimage. The promise of compatibility does not cover it.
-#[doc(hidden)]
-pub mod __private {
-    pub use crate::sometimes::Knob;
-    #[cfg(feature = "sometimes")]
-    pub use crate::sometimes::take_branch;
-    pub use crate::store::MemberStore;
-
-    use crate::node::{Loan, Node, StateMachine};
-    use crate::repair::Envelope;
-    use crate::{Index, NodeId};
-
-    pub fn rank_successors<S: StateMachine>(node: &mut Node<S>, unready: Vec<NodeId>) {
-        node.rank_successors(unready);
-    }
-    pub fn hold_log<S: StateMachine>(node: &mut Node<S>, is_held: bool) {
-        node.hold_log(is_held);
-    }
-    pub fn can_query<S: StateMachine>(node: &Node<S>) -> bool {
-        node.can_query()
-    }
-    pub fn lend_for_queries<S: StateMachine>(node: &mut Node<S>) -> Option<Loan<S>> {
-        node.lend_for_queries()
-    }
-    pub fn replaces_unchecked<S: StateMachine>(node: &Node<S>, envelope: &Envelope) -> bool {
-        node.replaces_unchecked(envelope)
-    }
-    pub fn snapshot_in(envelope: &Envelope) -> Option<Index> {
-        envelope.snapshot_end()
-    }
-}
 
 /// The filesystem that the engine is written against.
 pub use afterimage_fs as fs;

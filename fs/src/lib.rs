@@ -21,11 +21,6 @@ mod os;
 mod range_sync;
 mod sync_write;
 
-/// What the simulators need from this crate. It is not part of the API.
-#[doc(hidden)]
-pub mod __private {
-    pub use crate::{take_requested_range, write_synchronously};
-}
 
 pub use ext::{FileExt, FsExt};
 #[cfg(target_os = "linux")]

@@ -28,10 +28,3 @@ pub use interface::{
 pub use machine::Machine;
 pub use objects::{Packet, PacketKind};
 
-#[doc(hidden)]
-pub mod __private {
-    pub use crate::{
-        ASSERTIONS_PATH, Conditions, Container, Core, Event, GuestError, Layer, LayerEntry,
-        LayerLosses, Machine, Packet, PacketKind, Program, Setup, Stream,
-    };
-}

@@ -47,11 +47,3 @@ pub use transactions::{
     Anomaly, AnomalyKind, Isolation, IsolationVerdict, ReadBack, TransactionHistory,
 };
 
-#[doc(hidden)]
-pub mod __private {
-    pub use crate::{
-        Anomaly, AnomalyKind, Collection, CollectionHistory, CollectionVerdict, DataModel,
-        Isolation, IsolationVerdict, LiveEntry, LiveHistory, LogFinding, LogFlaw, LogHistory,
-        LogVerdict, ModelName, Operations, ReadBack, TransactionHistory, is_invocation,
-    };
-}

@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-use afterimage_cluster::__private::{ComposeOptions, convert_compose};
+use afterimage_cluster::{ComposeOptions, convert_compose};
 use afterimage_disk::diagnostic::safe_line;
 use afterimage_sim::user_files::atomic::parent_of;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_cluster::__private::{Gap, GapClass, GapKind, GapState, ProgramOutcome};
+use afterimage_cluster::{Gap, GapClass, GapKind, GapState, ProgramOutcome};
 use afterimage_disk::diagnostic::safe_line;
 use afterimage_disk::numbers::plural;
 use afterimage_sim::report::RunReport;

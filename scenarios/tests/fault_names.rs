@@ -1,6 +1,6 @@
 //! A fault has one name in plans, cluster files and `--faults`, and is stored under its older name.
 
-use afterimage_cluster::__private::Fault;
+use afterimage_cluster::Fault;
 use afterimage_recorder::Faults;
 use afterimage_sim::plan::{FAULT_NAMES, Plan};
 use serde_json::json;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_cluster::__private::{ProgramOutcome, kind_of};
+use afterimage_cluster::{ProgramOutcome, kind_of};
 use afterimage_disk::numbers::plural;
 use serde::{Deserialize, Serialize};
 

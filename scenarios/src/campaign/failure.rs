@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use afterimage_cluster::__private::{Harm, ProgramOutcome, ProgramRunner, Signature};
+use afterimage_cluster::{Harm, ProgramOutcome, ProgramRunner, Signature};
 use afterimage_disk::diagnostic::safe_line;
 use afterimage_disk::numbers::plural;
 use afterimage_sim::plan::Plan;

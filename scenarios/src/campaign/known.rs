@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 
-use afterimage_cluster::__private::{GapClass, ProgramOutcome, signature_groups};
+use afterimage_cluster::{GapClass, ProgramOutcome, signature_groups};
 use afterimage_disk::diagnostic::safe_line;
 use afterimage_disk::numbers::plural;
 use serde::{Deserialize, Serialize};

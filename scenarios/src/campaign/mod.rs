@@ -26,7 +26,7 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use afterimage_cluster::__private::{Cluster, KnownText, ProgramRunner, Triage, triage};
+use afterimage_cluster::{Cluster, KnownText, ProgramRunner, Triage, triage};
 use afterimage_disk::disk::Profile;
 use afterimage_disk::rng::hash;
 use afterimage_disk::shard::Shard;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use afterimage_cluster::__private::{GapClass, ProgramOutcome};
+use afterimage_cluster::{GapClass, ProgramOutcome};
 use afterimage_disk::diagnostic::safe_line;
 use afterimage_disk::numbers::{grouped, plural};
 use afterimage_disk::shard::Shard;

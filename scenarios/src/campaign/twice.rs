@@ -6,7 +6,7 @@ use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use afterimage_cluster::__private::ProgramRunner;
+use afterimage_cluster::ProgramRunner;
 use afterimage_sim::execute::{Difference, SeedRun, fingerprint};
 use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::{Heal, Plan};

@@ -4,7 +4,7 @@ use std::io::Write;
 
 use afterimage_disk::diagnostic::safe_line;
 use afterimage_disk::numbers::plural;
-use afterimage_history::__private::LogHistory;
+use afterimage_history::LogHistory;
 use serde_json::json;
 
 use super::gap::Gap;

@@ -11,12 +11,7 @@ use std::path::Path;
 
 use afterimage_disk::diagnostic::safe_line;
 use afterimage_disk::numbers::{plural, seconds};
-use afterimage_history::__private::{
-    Collection, CollectionHistory, CollectionVerdict, DataModel, ModelName,
-};
-use afterimage_history::{
-    self as linear, Call, Explanation, HistoryFile, Judgement, Model, Operation, Semantics,
-};
+use afterimage_history::{Collection, CollectionHistory, CollectionVerdict, DataModel, ModelName, self as linear, Call, Explanation, HistoryFile, Judgement, Model, Operation, Semantics};
 use serde::Serialize;
 
 use self::gap::Gap;

@@ -5,7 +5,7 @@ use std::io::Write;
 
 use afterimage_disk::diagnostic::safe_line;
 use afterimage_disk::numbers::{plural, seconds};
-use afterimage_history::__private::{Isolation, IsolationVerdict, TransactionHistory};
+use afterimage_history::{Isolation, IsolationVerdict, TransactionHistory};
 
 use super::gap::Gap;
 use super::unread::UnreadWrites;

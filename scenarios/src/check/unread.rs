@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use afterimage_disk::diagnostic::safe_line;
 use afterimage_disk::numbers::{grouped, plural};
-use afterimage_history::__private::ReadBack;
-use afterimage_history::{Call, Done, HistoryFile};
+use afterimage_history::{ReadBack, Call, Done, HistoryFile};
 
 use super::gap::Gap;
 

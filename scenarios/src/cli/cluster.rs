@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use afterimage_cluster::__private::KnownText;
+use afterimage_cluster::KnownText;
 use afterimage_disk::disk::Profile;
 use afterimage_disk::shard::Shard;
 use clap::Args;

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use afterimage_disk::disk::Profile;
-use afterimage_history::__private::{Isolation, ModelName};
+use afterimage_history::{Isolation, ModelName};
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::options::{JsonOption, JunitOption, profile_names};

@@ -7,7 +7,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use afterimage_cluster::__private::{Cluster, ClusterFile, ImageOptions};
+use afterimage_cluster::{Cluster, ClusterFile, ImageOptions};
 use afterimage_disk::diagnostic::safe_line;
 use afterimage_disk::disk::Profile;
 use afterimage_sim::user_files::atomic::parent_of;

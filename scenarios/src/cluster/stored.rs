@@ -3,7 +3,7 @@
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
-use afterimage_cluster::__private::Cluster;
+use afterimage_cluster::Cluster;
 use afterimage_disk::diagnostic::safe_line;
 use afterimage_sim::plan::SeedFile;
 use afterimage_sim::plan::seed_file::StoredCluster;

@@ -5,7 +5,7 @@ use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use afterimage_cluster::__private::CoreFile;
+use afterimage_cluster::CoreFile;
 use afterimage_disk::diagnostic::safe_line;
 
 use crate::cli::{shell_path, shell_word};

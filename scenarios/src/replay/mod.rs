@@ -10,7 +10,7 @@ mod perfetto;
 use std::io::Write;
 use std::path::Path;
 
-use afterimage_cluster::__private::{Halt, ProgramFinding, ProgramOutcome, ProgramRunner};
+use afterimage_cluster::{Halt, ProgramFinding, ProgramOutcome, ProgramRunner};
 use afterimage_disk::diagnostic::safe_line;
 use afterimage_disk::numbers::{grouped, plural, seconds};
 use afterimage_sim::execute::{Runner, note_failure};

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use afterimage_cluster::__private::Cluster;
+use afterimage_cluster::Cluster;
 use afterimage_disk::diagnostic::safe_line;
 use afterimage_disk::disk::Profile;
 use afterimage_sim::mutants::MutantInfo;

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use afterimage_cluster::__private::{Cluster, ProgramRunner};
+use afterimage_cluster::{Cluster, ProgramRunner};
 use afterimage_disk::disk::Profile;
 use afterimage_sim::execute::Runner;
 use afterimage_sim::mutants::MutantInfo;

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
-use afterimage_cluster::__private::ProgramRunner;
+use afterimage_cluster::ProgramRunner;
 use afterimage_disk::numbers::plural;
 use afterimage_sim::execute::{note_failure, pool};
 use afterimage_sim::mutants::MutantInfo;
