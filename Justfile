@@ -161,7 +161,7 @@ include:
 
 # The wheel and the release archive, in target/dist: see docs/install.md.
 dist:
-    python/dist
+    scenarios/python/dist
 
 # What the user docs of the last release show, against today's code: see docs/install.md.
 released:

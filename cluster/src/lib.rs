@@ -42,4 +42,3 @@ pub use model::{
     ProgramFacts, ProgramFinding, ProgramOutcome, Start, TellingTime, millis,
 };
 pub use subject::{Cluster, ProgramRunner};
-

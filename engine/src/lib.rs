@@ -104,7 +104,6 @@ pub use membership::Membership;
 pub use store::{Batch, Options, Store};
 pub use threads::Threads;
 
-
 /// The filesystem that the engine is written against.
 pub use afterimage_fs as fs;
 

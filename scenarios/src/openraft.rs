@@ -107,6 +107,6 @@ fn checkout() -> Option<PathBuf> {
     let target = binary.ancestors().find(|dir| dir.ends_with("target"));
     let roots = [package.as_deref(), target].into_iter().flatten();
     let mut roots = roots.filter_map(Path::parent);
-    let root = roots.find(|root| root.join("openraft/sim/Cargo.toml").is_file());
+    let root = roots.find(|root| root.join("engine/openraft/sim/Cargo.toml").is_file());
     root.map(PathBuf::from)
 }

@@ -175,7 +175,7 @@ fn only_the_page_of_releases_names_commits() {
 #[test]
 fn each_module_of_the_code_map_exists() {
     let blocks = blocks(&root().join("ARCHITECTURE.md"));
-    let map = blocks.iter().find(|block| block.starts_with("fs/"));
+    let map = blocks.iter().find(|block| block.starts_with("disk/"));
     let mut parents = vec![root()];
     for line in map.expect("the code map").lines() {
         let depth = (line.len() - line.trim_start().len()) / 2;

@@ -101,7 +101,7 @@ fn no_modules_import_each_other() {
     for (directory, upper, lower) in [
         ("scenarios", "campaign", "seed"),
         ("cluster", "run", "check"),
-        ("history", "parse", "syntax"),
+        ("sim/history", "parse", "syntax"),
         ("recorder", "test", "run"),
     ] {
         let mut imports = imports_of(directory);

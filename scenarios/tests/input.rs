@@ -267,7 +267,7 @@ fn an_existing_file_is_not_taken_for_a_seed() {
 #[test]
 fn seed_files_of_openraft_go_to_its_program() {
     let shell = Shell::new();
-    let seeds = root().join("openraft/sim/seeds");
+    let seeds = root().join("engine/openraft/sim/seeds");
     fs::copy(seeds.join("leader-restore.toml"), shell.path("theirs.toml")).unwrap();
     let run = |line| {
         shell

@@ -81,7 +81,7 @@ fn is_our_function(name: &str) -> bool {
 }
 
 /// Whether a source file is ours. Needed because the names of inlined functions lack their crate.
-/// Our crates are sibling directories, both in the repository and in Cargo's registry cache.
+/// Our crates are in the parent of this one, both in the repository and in Cargo's registry cache.
 fn is_our_file(path: &str) -> bool {
     let crates = Path::new(env!("CARGO_MANIFEST_DIR"))
         .parent()
@@ -93,9 +93,12 @@ fn is_our_file(path: &str) -> bool {
     let Some((dir, _)) = inside.and_then(|path| path.to_str()?.split_once("/src/")) else {
         return false;
     };
-    let is_crate = |name: &str| dir == name || dir.starts_with(&format!("afterimage-{name}-"));
+    let is_crate = |folder: &str| {
+        let name = folder.rsplit('/').next().unwrap_or(folder);
+        dir == folder || dir.starts_with(&format!("afterimage-{name}-"))
+    };
     // Not the engine: it is a store under test, and reports name its lines.
-    ["disk", "fs", "libc", "madsim", "sim"]
+    ["disk", "disk/fs", "libc", "madsim", "sim"]
         .into_iter()
         .any(is_crate)
 }
@@ -141,7 +144,7 @@ mod tests {
     fn a_users_file_is_never_taken_for_ours() {
         let crates = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
         let is_ours = |file: &str| is_our_file(crates.join(file).to_str().unwrap());
-        assert!(is_ours("fs/src/lib.rs"));
+        assert!(is_ours("disk/fs/src/lib.rs"));
         assert!(is_ours("afterimage-fs-0.1.0/src/lib.rs"));
         assert!(is_ours("afterimage-disk-0.1.0/src/std_fs/mod.rs"));
         assert!(is_ours("disk/src/explore/own/store.rs"));

@@ -11,7 +11,10 @@ use std::path::Path;
 
 use afterimage_disk::diagnostic::safe_line;
 use afterimage_disk::numbers::{plural, seconds};
-use afterimage_history::{Collection, CollectionHistory, CollectionVerdict, DataModel, ModelName, self as linear, Call, Explanation, HistoryFile, Judgement, Model, Operation, Semantics};
+use afterimage_history::{
+    self as linear, Call, Collection, CollectionHistory, CollectionVerdict, DataModel, Explanation,
+    HistoryFile, Judgement, Model, ModelName, Operation, Semantics,
+};
 use serde::Serialize;
 
 use self::gap::Gap;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use afterimage_disk::diagnostic::safe_line;
 use afterimage_disk::numbers::{grouped, plural};
-use afterimage_history::{ReadBack, Call, Done, HistoryFile};
+use afterimage_history::{Call, Done, HistoryFile, ReadBack};
 
 use super::gap::Gap;
 

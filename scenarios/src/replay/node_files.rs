@@ -8,7 +8,9 @@ use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
 
-use afterimage_cluster::{Halt, NodeFiles, ProgramOutcome, ProgramRunner, Start, TellingTime, millis, telling_time};
+use afterimage_cluster::{
+    Halt, NodeFiles, ProgramOutcome, ProgramRunner, Start, TellingTime, millis, telling_time,
+};
 use afterimage_disk::diagnostic::safe_line;
 use afterimage_disk::disk::Kind;
 use afterimage_disk::recording::Rights;

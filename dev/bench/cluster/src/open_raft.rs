@@ -1,4 +1,4 @@
-//! A client of `openraft/examples/kv`, whose requests and replies are lines of JSON.
+//! A client of `engine/openraft/examples/kv`, whose requests and replies are lines of JSON.
 
 use std::net::SocketAddr;
 

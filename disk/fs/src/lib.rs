@@ -21,7 +21,6 @@ mod os;
 mod range_sync;
 mod sync_write;
 
-
 pub use ext::{FileExt, FsExt};
 #[cfg(target_os = "linux")]
 pub use os::{OsBuffered, OsFs, OsReadOnly};

@@ -27,4 +27,3 @@ pub use interface::{
 };
 pub use machine::Machine;
 pub use objects::{Packet, PacketKind};
-

@@ -46,4 +46,3 @@ pub use syntax::Unit;
 pub use transactions::{
     Anomaly, AnomalyKind, Isolation, IsolationVerdict, ReadBack, TransactionHistory,
 };
-
