@@ -198,7 +198,13 @@ fn each_module_of_the_code_map_exists() {
 /// The text shortens paths, so a path may begin in any directory, and a module may lack its `.rs`.
 #[test]
 fn each_path_in_the_architecture_exists() {
-    let text = fs::read_to_string(root().join("ARCHITECTURE.md")).expect("a text");
+    let pages = [
+        "ARCHITECTURE.md",
+        "docs/internals/crates.md",
+        "docs/internals/extending.md",
+    ];
+    let texts = pages.map(|page| fs::read_to_string(root().join(page)).expect("a text"));
+    let text = texts.concat().replace("../", "");
     let is_path = |word: &&str| {
         let is_file = [".rs", ".md", ".toml"]
             .iter()
