@@ -1,8 +1,9 @@
 #![doc = include_str!("../README.md")]
 
-// `check/testing.rs` names this crate as the tests of another crate do, which include that file too.
+// The tests of the engine's simulator include `check/testing.rs` too. The crate's real name would
+// link the library beside its own tests, and both define `clock_gettime`.
 #[cfg(test)]
-extern crate self as afterimage_sim;
+extern crate self as simulator;
 
 // The stages of a run. Each imports only those above it: see `tests/structure.rs`.
 mod model;

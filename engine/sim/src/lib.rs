@@ -1,5 +1,9 @@
 #![doc = include_str!("../README.md")]
 
+// For `check/testing.rs`, which is a file of that crate.
+#[cfg(test)]
+extern crate afterimage_sim as simulator;
+
 mod check;
 mod cluster;
 pub mod contents;

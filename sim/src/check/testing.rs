@@ -15,13 +15,13 @@ use afterimage_host::{
     EntryId, Event, HardState, Index, Membership, NodeId, Reply, RequestKind, Role, SnapshotMeta,
     Term,
 };
-use afterimage_sim::check::available::Resources;
-use afterimage_sim::check::{Checkers, ClusterModel, Fact, Observation};
-use afterimage_sim::disk::{CrashReport, DamageKind, FaultKind, OpKind, OpOutcome, OpRecord};
-use afterimage_sim::kv::Operation;
-use afterimage_sim::member::{Claim, Sent, Status};
-use afterimage_sim::trace::{Contents, Record, TraceEvent};
-use afterimage_sim::verdict::Invariant;
+use simulator::check::available::Resources;
+use simulator::check::{Checkers, ClusterModel, Fact, Observation};
+use simulator::disk::{CrashReport, DamageKind, FaultKind, OpKind, OpOutcome, OpRecord};
+use simulator::kv::Operation;
+use simulator::member::{Claim, Sent, Status};
+use simulator::trace::{Contents, Record, TraceEvent};
+use simulator::verdict::Invariant;
 
 /// A run, written down record by record. Each method returns a longer copy, so that one
 /// beginning can be continued in several ways.
