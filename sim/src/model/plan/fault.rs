@@ -3,37 +3,53 @@
 
 use serde::Deserialize;
 
-/// A kind of fault. A [`Campaign`](crate::Campaign) can inject those of [`Fault::DEFAULT`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
-pub enum Fault {
+/// A row has the variant, its name, its step, its place in `FAULT_NAMES`, and what it does.
+macro_rules! faults {
+    ($($(#[$meta:meta])* $kind:ident: $name:literal, $step:literal, $place:literal, $about:literal;)*) => {
+        /// A kind of fault. A [`Campaign`](crate::Campaign) can inject those of [`Fault::DEFAULT`].
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
+        #[non_exhaustive]
+        pub enum Fault {
+            $($(#[$meta])* #[serde(rename = $name)] $kind,)*
+        }
+
+        /// The names of each [`Fault`], in the order in which users see them listed.
+        pub const FAULT_NAMES: [FaultName; [$($name),*].len()] = {
+            let mut listed = [$(FaultName { name: $name, about: $about, step: $step }),*];
+            let places: u64 = 0 $(| 1 << $place)*;
+            assert!(places.count_ones() as usize == listed.len(), "two faults have one place");
+            $(listed[$place] = FaultName { name: $name, about: $about, step: $step };)*
+            listed
+        };
+    };
+}
+
+faults! {
     /// The network is partitioned, in both directions or in one.
-    Partition,
+    Partition: "partition", "partition", 5, "some nodes can't reach others";
     /// Messages between members are delayed. Those of a protocol are also lost, duplicated and reordered.
-    #[serde(rename = "delay")]
-    Messages,
+    Messages: "delay", "hold", 6, "messages arrive late";
     /// The connections of a real program break.
-    Reset,
+    Reset: "reset", "reset", 7, "a node's connections break";
     /// A process is killed. Its unsynced writes stay in the page cache.
-    Kill,
+    Kill: "kill", "kill", 1, "a process dies, but its writes remain";
     /// A machine stands still for a few seconds, while the clocks go on.
-    Pause,
+    Pause: "pause", "pause", 8, "a machine stands still for a while";
     /// A wall clock jumps forward or back.
     #[serde(alias = "clock")]
-    ClockJump,
+    ClockJump: "clock-jump", "jump", 9, "a wall clock jumps forward or back";
     /// The power fails, often within a file operation. Unsynced writes may be lost or torn.
-    PowerCut,
+    PowerCut: "power-cut", "crash", 0, "unsynced writes may be lost or torn";
     /// A disk is slow for a while, and single operations stall.
-    SlowDisk,
+    SlowDisk: "slow-disk", "slow", 4, "file operations take longer";
     /// Syncs and other file operations fail, and reads and writes are short.
-    IoError,
+    IoError: "io-error", "fail", 2, "a file operation fails";
     /// A disk is full for a while.
-    FullDisk,
+    FullDisk: "full-disk", "full", 3, "a disk has no space left";
     /// A real program starts on an empty disk.
-    Wipe,
+    Wipe: "wipe", "wipe", 10, "a node starts on an empty disk";
     /// A bit flips in a file of a real program.
-    BitFlip,
+    BitFlip: "bit-flip", "rot", 11, "a bit of a file flips on the disk";
 }
 
 impl Fault {
@@ -95,31 +111,10 @@ pub struct FaultName {
     pub step: &'static str,
 }
 
-const fn fault(name: &'static str, step: &'static str, about: &'static str) -> FaultName {
-    FaultName { name, about, step }
-}
-
-const POWER_CUT: &str = "power-cut";
-
-pub const FAULT_NAMES: [FaultName; 12] = [
-    fault(POWER_CUT, "crash", "unsynced writes may be lost or torn"),
-    fault("kill", "kill", "a process dies, but its writes remain"),
-    fault("io-error", "fail", "a file operation fails"),
-    fault("full-disk", "full", "a disk has no space left"),
-    fault("slow-disk", "slow", "file operations take longer"),
-    fault("partition", "partition", "some nodes can't reach others"),
-    fault("delay", "hold", "messages arrive late"),
-    fault("reset", "reset", "a node's connections break"),
-    fault("pause", "pause", "a machine stands still for a while"),
-    fault("clock-jump", "jump", "a wall clock jumps forward or back"),
-    fault("wipe", "wipe", "a node starts on an empty disk"),
-    fault("bit-flip", "rot", "a bit of a file flips on the disk"),
-];
-
 /// The name that a step is written with, if it was read with this name and these fields.
 pub(super) fn step_name<'a>(name: &'a str, fields: &[&str], on_store: bool) -> &'a str {
     // A cluster's power cut comes at once unless it names an operation. A store has a step for each case.
-    if on_store && name == POWER_CUT && fields.iter().all(|field| field.starts_with("keep=")) {
+    if on_store && name == "power-cut" && fields.iter().all(|field| field.starts_with("keep=")) {
         return "cut";
     }
     let fault = FAULT_NAMES.iter().find(|fault| fault.name == name);
