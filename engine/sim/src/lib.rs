@@ -11,6 +11,7 @@ mod coverage;
 pub mod driver;
 pub mod explore;
 pub mod generate;
+mod insight;
 mod limits;
 pub mod mutants;
 pub mod named;

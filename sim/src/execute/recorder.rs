@@ -18,6 +18,7 @@ use crate::model::step_note::StepNote;
 use crate::model::trace::text::line;
 use crate::model::trace::{Digest, History, Record, Sometimes, Style, TraceEvent, Watermarks};
 use crate::model::verdict::{Invariant, Verdict};
+use crate::model::walkthrough::Insight;
 use crate::model::walkthrough::events::{About, Walkthrough};
 use crate::model::{Finding, Plan, RuleId, RunReport, Step};
 
@@ -53,7 +54,12 @@ struct TraceLimit {
 }
 
 impl Recorder {
-    pub fn new(options: &RunOptions, usual_style: Style, checkers: Checkers) -> Self {
+    pub fn new(
+        options: &RunOptions,
+        usual_style: Style,
+        checkers: Checkers,
+        insight: Insight,
+    ) -> Self {
         Recorder {
             digest: Digest::default(),
             report: RunReport::empty(Plan::default(), Verdict::Vacuous),
@@ -63,7 +69,9 @@ impl Recorder {
             checkers,
             own_violation: None,
             text: options.trace.is_some().then(String::new),
-            walkthrough: options.trace.map(|_| Walkthrough::new(usual_style.time)),
+            walkthrough: options
+                .trace
+                .map(|_| Walkthrough::new(usual_style.time, insight)),
             last_message_number: 0,
             style: match options.trace {
                 Some(Detail::Everything) => Style::FULL,
@@ -80,7 +88,7 @@ impl Recorder {
             history: false,
             ..*options
         };
-        let mut recorder = Recorder::new(&options, Style::CLUSTER, Checkers::none());
+        let mut recorder = Recorder::new(&options, Style::CLUSTER, Checkers::none(), Insight::NONE);
         if let Some(walkthrough) = &mut recorder.walkthrough {
             walkthrough.is_external = true;
         }

@@ -36,7 +36,7 @@ impl Walkthrough {
     /// What is shown in place of a cause. Members that report no decisions have only their story.
     pub(crate) fn facts(&self, report: &RunReport, story: &Story) -> Vec<FactGroup> {
         let is_decision = |line: &TraceLine| matches!(line.record.event, TraceEvent::Engine(_));
-        let is_opaque = self.is_foreign && !self.events.iter().any(is_decision);
+        let is_opaque = !self.insight.reports_decisions && !self.events.iter().any(is_decision);
 
         match &report.violation {
             Some(violation) if !is_opaque && !story.marks_a_cause() => {
@@ -48,7 +48,7 @@ impl Walkthrough {
 
     /// The mistakes of a user's protocol that the records show, if `story` names no cause yet.
     pub(crate) fn suspects(&self, report: &RunReport, story: &Story) -> Vec<Suspect> {
-        if !self.is_foreign || story.marks_a_cause() || self.omitted > 0 {
+        if self.insight.reports_decisions || story.marks_a_cause() || self.omitted > 0 {
             return Vec::new();
         }
         story::suspects(self, story, &report.resolved)

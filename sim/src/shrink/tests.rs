@@ -30,7 +30,7 @@ impl Subject for Counting {
     ) -> RunReport {
         self.runs.fetch_add(1, SeqCst);
         let kept = (runner.memory.trace_bytes_max() / EVENT_BYTES).min(self.events);
-        let mut walkthrough = Walkthrough::new(true);
+        let mut walkthrough = Walkthrough::new(true, Default::default());
         walkthrough.bytes = kept * EVENT_BYTES;
         walkthrough.omitted = self.events - kept;
         RunReport {

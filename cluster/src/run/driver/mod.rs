@@ -112,7 +112,7 @@ impl ProgramRun {
     ) -> Self {
         let cluster = &machines.file;
         let traits = Traits {
-            is_foreign: true,
+            counts_clean_power_cuts: true,
             naming: Naming::Packets,
             // How long real programs let a plan wait is unknown.
             waits_extend_plan: true,

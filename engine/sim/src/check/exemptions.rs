@@ -771,7 +771,8 @@ fn behind() -> Observed {
         entry_bytes: 1,
         late_us: 0,
         is_reliable: true,
-        is_engine: true,
+        needs_leader: true,
+        shows_catch_up: true,
     };
     let started = Stream::new()
         .observed_by_engine()

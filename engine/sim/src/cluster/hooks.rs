@@ -10,7 +10,7 @@ use afterimage_sim::member::{Claim, Error, Start};
 use afterimage_sim::plan::{Action, Plan, timeout_us};
 use afterimage_sim::protocol::AnyMessage;
 use afterimage_sim::trace::{Contents, TraceEvent};
-use afterimage_sim::walkthrough::StepNote;
+use afterimage_sim::walkthrough::{Insight, StepNote};
 
 use super::failed_reads::FailedReads;
 use super::repair::{self, engine, must_repair, repair_check, tell_repair};
@@ -23,11 +23,15 @@ use crate::check::{EngineFact, check_snapshot, tell};
 use crate::coverage::take_branch;
 use crate::generate::capacity::Needs;
 use crate::generate::{DENSE, REPAIR};
+use crate::insight::INSIGHT;
 use crate::node::{Engine, READ_TASK, envelope};
 
 impl Hooks for EngineHooks {
     type Note = Word;
-    const IS_FOREIGN: bool = false;
+    const INSIGHT: Insight = INSIGHT;
+    const COUNTS_CLEAN_POWER_CUTS: bool = false;
+    const NEEDS_LEADER: bool = true;
+    const SHOWS_CATCH_UP: bool = true;
     const REPAIRS_ITSELF: bool = true;
     const READ_TASK: Option<usize> = Some(READ_TASK);
 

@@ -50,6 +50,7 @@ use crate::check::on_disk::stored;
 use crate::check::one_store::Ledger;
 use crate::check::{EngineCheckers, EngineFact, check_snapshot, tell};
 use crate::coverage;
+use crate::insight::INSIGHT;
 use crate::limits::{KnobsGuard, set_knobs};
 use crate::node::{self, DIR};
 pub(crate) use checkpoint::{Checkpoint, checkpoints, recorded_checkpoints};
@@ -202,7 +203,12 @@ impl Single {
             step_number: 0,
             armed_crash: None,
             armed_kill: None,
-            recorder: Recorder::new(options, Style::SINGLE, EngineCheckers::of_a_store()),
+            recorder: Recorder::new(
+                options,
+                Style::SINGLE,
+                EngineCheckers::of_a_store(),
+                INSIGHT,
+            ),
             checkpoints: None,
             tape: TapeState::Off,
             promises: Vec::new(),

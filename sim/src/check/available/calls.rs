@@ -151,7 +151,9 @@ fn obstacle(scene: &Scene, majority: &[NodeId]) -> String {
         let mut others = scene.model.nodes.keys();
         let sick = others.find_map(|&id| Some(format!("n{id} {}.", scene.sickness(id)?)));
         return match sick {
-            _ if scene.resources.is_engine => "It waits for a leader: no member leads.".to_owned(),
+            _ if scene.resources.needs_leader => {
+                "It waits for a leader: no member leads.".to_owned()
+            }
             Some(sick) => format!("Of the others, {sick}"),
             None => "No member is down or has a faulty disk.".to_owned(),
         };

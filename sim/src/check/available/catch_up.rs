@@ -110,7 +110,7 @@ impl CatchUp {
     pub fn check(&mut self, scene: &Scene) -> Checked {
         let mut before = std::mem::take(&mut self.behind);
         self.note_abandoned(scene, &before);
-        let Some(leader) = scene.leader().filter(|_| scene.resources.is_engine) else {
+        let Some(leader) = scene.leader().filter(|_| scene.resources.shows_catch_up) else {
             return Ok(());
         };
         let term = scene.model.node(leader).store.hard_state().term;

@@ -83,8 +83,10 @@ pub struct Resources {
     pub late_us: u64,
     /// Every message arrives, once and in order, unless its link is cut or overloaded.
     pub is_reliable: bool,
-    /// The members are the engine's, whose logs and messages the checker understands.
-    pub is_engine: bool,
+    /// No call is answered unless a member reports that it leads.
+    pub needs_leader: bool,
+    /// The records of logs and messages show how a member catches up with its leader, so that is checked.
+    pub shows_catch_up: bool,
 }
 
 impl Resources {

@@ -68,7 +68,8 @@ impl<H: Hooks> ProtocolRun<H> {
             },
             is_reliable: rates.iter().all(|rate| rate.is_never())
                 && net.latency_us_min == net.latency_us_max,
-            is_engine: !H::IS_FOREIGN,
+            needs_leader: H::NEEDS_LEADER,
+            shows_catch_up: H::SHOWS_CATCH_UP,
         };
         self.world.recorder.check_availability(resources);
         self.world

@@ -13,6 +13,7 @@ use crate::model::member::erased::AnyMessage;
 use crate::model::member::{Claim, Error, Start};
 use crate::model::step_note::StepNote;
 use crate::model::trace::{Contents, TraceEvent};
+use crate::model::walkthrough::Insight;
 
 /// A run calls these functions at the moments that they are named after. By default they add
 /// nothing. Most get the whole run, which has their own state in [`ProtocolRun::hooks`], because they
@@ -21,8 +22,14 @@ use crate::model::trace::{Contents, TraceEvent};
 pub trait Hooks: Sized + 'static {
     /// What travels with a message, from [`Hooks::note_for`] to [`Hooks::delivers`].
     type Note: Copy + Debug + Default;
-    /// See [`Traits::is_foreign`](crate::execute::world::Traits::is_foreign).
-    const IS_FOREIGN: bool;
+    /// What the story of a failure may rely on.
+    const INSIGHT: Insight = Insight::NONE;
+    /// See [`Traits::counts_clean_power_cuts`](crate::execute::world::Traits::counts_clean_power_cuts).
+    const COUNTS_CLEAN_POWER_CUTS: bool = true;
+    /// See [`Resources::needs_leader`](crate::check::available::Resources::needs_leader).
+    const NEEDS_LEADER: bool = false;
+    /// See [`Resources::shows_catch_up`](crate::check::available::Resources::shows_catch_up).
+    const SHOWS_CATCH_UP: bool = false;
     /// Whether a member with a damaged disk must come back.
     const REPAIRS_ITSELF: bool = false;
     /// The background task whose result a `hold` of the kind `read` keeps back.

@@ -304,11 +304,11 @@ impl<H: Hooks> ProtocolRun<H> {
         memory: RunMemory,
     ) -> Self {
         let traits = Traits {
-            is_foreign: H::IS_FOREIGN,
+            counts_clean_power_cuts: H::COUNTS_CLEAN_POWER_CUTS,
             naming: Naming::Messages,
             waits_extend_plan: false,
         };
-        let recorder = Recorder::new(options, Style::CLUSTER, checkers);
+        let recorder = Recorder::new(options, Style::CLUSTER, checkers, H::INSIGHT);
         let member_of = |id| MemberState::new(plan, id);
 
         let mut run = ProtocolRun {

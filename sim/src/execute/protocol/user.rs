@@ -171,7 +171,6 @@ struct UserHooks;
 
 impl Hooks for UserHooks {
     type Note = ();
-    const IS_FOREIGN: bool = true;
 
     fn scope_of(host: &Host) -> DiskScope {
         DiskScope::of(&host.fs)

@@ -83,8 +83,9 @@ pub enum Stop {
 /// What the world must know of its members' kind.
 #[derive(Clone, Copy)]
 pub struct Traits {
-    /// They are not the engine, so the world knows nothing of their files.
-    pub is_foreign: bool,
+    /// Whether a power cut that finds no unsynced write counts as a fault with an effect. Members may
+    /// never have one between two calls, and still lose their memory.
+    pub counts_clean_power_cuts: bool,
     pub naming: Naming,
     /// Whether the plan's `duration_ms` leaves out the time in which `await` steps wait.
     pub waits_extend_plan: bool,

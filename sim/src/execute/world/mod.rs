@@ -133,15 +133,12 @@ impl<M: Members> World<M> {
     /// A world with an empty queue.
     pub fn new(
         traits: Traits,
-        mut recorder: Recorder,
+        recorder: Recorder,
         plan: &Plan,
         options: &RunOptions,
         memory: RunMemory,
         per_machine: impl Fn(NodeId) -> M::PerMachine,
     ) -> Self {
-        if let Some(walkthrough) = recorder.walkthrough() {
-            walkthrough.is_foreign = traits.is_foreign;
-        }
         let ids = (1..=u64::from(plan.cluster.nodes + plan.cluster.spares)).map(NodeId);
         World {
             plan: plan.clone(),

@@ -91,9 +91,8 @@ pub fn lose_power(members: &mut impl Members, node: NodeId, mut fates: Fates) ->
     let kept_elsewhere = members.cut_power_of_other_disks(node, &fates);
     members.note_fates(node, &report.fates);
     let world = members.world_mut();
-    // The recorder counts only a cut that finds unsynced writes. A user's protocol may never
-    // have any between two calls, and still loses its memory.
-    if world.traits.is_foreign && was_running && report.lost + report.kept == 0 {
+    // The recorder counts only a cut that finds unsynced writes.
+    if world.traits.counts_clean_power_cuts && was_running && report.lost + report.kept == 0 {
         world.recorder.fault("power-cut");
     }
     let kept = report.keep.units().chain(kept_elsewhere.units()).collect();

@@ -203,7 +203,7 @@ fn last_actions(run: &History, node: NodeId) -> Vec<Note> {
     ];
     let on_disk = on_disk
         .into_iter()
-        .filter(|_| run.is_foreign || run.fails_on_disk());
+        .filter(|_| !run.insight.reports_decisions || run.fails_on_disk());
     let last_of_each = general.into_iter().chain(on_disk).filter_map(|is_of_kind| {
         run.events_of(node, 0..run.failed_at)
             .rev()

@@ -2,6 +2,7 @@
 
 use super::Note;
 use crate::model::trace::names::EntryName;
+use crate::model::walkthrough::Mistake;
 
 /// One failure, explained. The fields that [`Story`](super::Story) also has go there unchanged.
 #[derive(Default)]
@@ -19,8 +20,8 @@ pub(super) struct Explanation {
 /// data that the checker names: an event that only looks suspicious is no cause.
 pub(super) struct Cause {
     pub reason: String,
-    /// The obligation that the mistake breaks. May be empty.
-    pub fix: &'static str,
+    /// `None` if it is of no kind that a subject could have a fix for.
+    pub mistake: Option<Mistake>,
     /// The mistake and its evidence.
     pub notes: Vec<Note>,
 }

@@ -61,9 +61,9 @@ pub(super) fn has_missed(run: &History, step: &Executed) -> bool {
             | Action::Evict { .. }
             | Action::Store(StoreOp::Evict)
     );
-    // Other members can notice a partition by their connections alone.
-    let is_of_engine = !run.is_foreign && !run.walkthrough.is_external;
-    needs_a_target && is_of_engine && !run.walkthrough.effects.has_had_effect(step.id)
+    needs_a_target
+        && run.insight.ignores_idle_faults
+        && !run.walkthrough.effects.has_had_effect(step.id)
 }
 
 fn step_note(run: &History, at: EventIndex, step: &Executed) -> Option<Note> {

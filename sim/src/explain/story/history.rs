@@ -15,6 +15,7 @@ use crate::model::member::{Claim, Reply};
 use crate::model::step_note::StepNote;
 use crate::model::trace::names::EntryName;
 use crate::model::trace::{Contents, TraceEvent};
+use crate::model::walkthrough::Insight;
 use crate::model::walkthrough::events::{About, TraceLine, Walkthrough};
 
 /// The position of an event in the run.
@@ -27,8 +28,7 @@ pub(super) struct History<'a> {
     /// The event that violated an invariant.
     pub failed_at: EventIndex,
     pub plan: &'a Plan,
-    /// See `Walkthrough::is_foreign`.
-    pub is_foreign: bool,
+    pub insight: &'a Insight,
     pub step_notes: &'a BTreeMap<EventIndex, StepNote>,
     pub walkthrough: &'a Walkthrough,
     events: &'a [TraceLine],
@@ -84,7 +84,7 @@ impl<'a> History<'a> {
             failed_at,
             plan,
             walkthrough,
-            is_foreign: walkthrough.is_foreign,
+            insight: &walkthrough.insight,
             step_notes: &walkthrough.step_notes,
             events,
             whole_from: walkthrough.whole_from,

@@ -12,9 +12,7 @@ use super::{Note, Tone};
 use crate::model::member::Claim;
 use crate::model::trace::TraceEvent;
 use crate::model::trace::names::EntryName;
-
-const COMPARE_LOGS: &str =
-    "Vote only for a candidate whose log is at least as up to date as the voter's.";
+use crate::model::walkthrough::Mistake;
 
 /// The node `second` became the leader of a term that had one already.
 pub(super) fn explain_two_leaders(
@@ -58,7 +56,7 @@ fn double_vote(run: &History, voter: NodeId, term: Term, leaders: [NodeId; 2]) -
     let votes_again = format!("n{voter} votes again in term {term}, for n{second}.");
     Some(Cause {
         reason: format!("n{voter} had voted for both."),
-        fix: "",
+        mistake: None,
         notes: vec![
             Note::new(first_at, Tone::Promise, votes),
             Note::new(second_at, Tone::Mistake, votes_again).related_to([first_at]),
@@ -100,7 +98,7 @@ pub(super) fn explain_incomplete_leader(
                 "{} had voted for it, although {logs} more up to date.",
                 names(&voters)
             ),
-            fix: COMPARE_LOGS,
+            mistake: Some(Mistake::VoteForStaleLog),
             notes: forbidden,
         }),
         notes,
@@ -131,7 +129,7 @@ pub(super) fn explain_forbidden_vote(run: &History, voter: NodeId) -> Option<Exp
         finding: format!("n{candidate} got a vote without entry {entry}."),
         cause: Some(Cause {
             reason: format!("n{voter} had voted for it, although its own log was more up to date."),
-            fix: COMPARE_LOGS,
+            mistake: Some(Mistake::VoteForStaleLog),
             notes: vec![mistake],
         }),
         notes,

@@ -111,16 +111,18 @@ pub(super) fn tell(
         end: failed_at,
     };
     // The background comes first, so that a note about the same event replaces it.
-    let mut notes = if run.is_foreign {
-        outside::background(run)
-    } else {
+    let mut notes = if run.insight.reports_decisions {
         Vec::new()
+    } else {
+        outside::background(run)
     };
     notes.extend(explanation.notes);
     if let Some(cause) = explanation.cause {
         story.reason = cause.reason;
-        // The fixes are rules of our engine. Nothing shows that they apply to another protocol.
-        story.fix = if run.is_foreign { "" } else { cause.fix };
+        story.fix = cause
+            .mistake
+            .and_then(run.insight.fix_for)
+            .unwrap_or_default();
         notes.extend(cause.notes);
     }
     let mut faults = if plan.is_for_a_store() {
@@ -168,7 +170,7 @@ fn explain(run: &History, violation: &Finding) -> Option<Explanation> {
     };
     let won_term = run.event(run.failed_at).leads();
     match invariant {
-        Invariant::FreshReads | Invariant::Linearizable if run.is_foreign => {
+        Invariant::FreshReads | Invariant::Linearizable if !run.insight.versions_are_indexes => {
             outside::explain_answers(run, violation)
         }
         Invariant::FreshReads => reads::explain_stale_read(run),

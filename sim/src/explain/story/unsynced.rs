@@ -2,7 +2,6 @@
 //! one file: the checker misses data of that file, the node relied on an operation that was not
 //! durable, and the disk reports that it lost that very operation.
 
-use afterimage_host::store::parse_segment_name;
 use afterimage_host::{Event, Index, NodeId};
 
 use super::explanation::Cause;
@@ -10,9 +9,9 @@ use super::history::{EventIndex, Events, FileNumber, History, appended, power_cu
 use super::{Note, Tone};
 use crate::disk::{FaultKind, OpKind, OpOutcome, OpRecord};
 use crate::explain::fate::Fate;
-use crate::model::plan::SECTOR;
 use crate::model::trace::names::{EntryName, short};
 use crate::model::trace::{Contents, TraceEvent};
+use crate::model::walkthrough::{Mistake, Stored};
 
 /// A node's report that some data is durable.
 pub(super) struct Acknowledgement {
@@ -22,13 +21,7 @@ pub(super) struct Acknowledgement {
     /// The data can't have been written before this event.
     requested_at: EventIndex,
     reported_at: EventIndex,
-    place: Place,
-}
-
-/// Where the engine keeps the data.
-enum Place {
-    Named(&'static str),
-    SegmentOf(EntryName),
+    stored: Stored,
 }
 
 impl Acknowledgement {
@@ -58,7 +51,7 @@ impl Acknowledgement {
             },
             requested_at: previous_at.unwrap_or(0),
             reported_at,
-            place: Place::Named("hardstate"),
+            stored: Stored::HardState,
         })
     }
 
@@ -80,7 +73,7 @@ impl Acknowledgement {
             data: format!("the snapshot up to {}/{}", meta.last_term, meta.last_index),
             requested_at: 0,
             reported_at,
-            place: Place::Named("snapshot"),
+            stored: Stored::Snapshot,
         })
     }
 
@@ -90,7 +83,7 @@ impl Acknowledgement {
             data: format!("entry {entry}"),
             requested_at: run.last_append(entry, node, run.failed_at)?,
             reported_at: run.durable_at(entry, node, run.failed_at)?,
-            place: Place::SegmentOf(entry),
+            stored: Stored::Entry(entry.index),
         })
     }
 
@@ -108,7 +101,7 @@ impl Acknowledgement {
         let find = |fits: &dyn Fn(&OpRecord) -> bool| {
             TracedFile::last_named(run, self.node, self.until(run), fits)
         };
-        if run.is_foreign {
+        let Some(layout) = run.insight.layout else {
             // Its names mean nothing to us, so the file is known only if no other was written.
             let operations = run.operations(self.node, self.requested_at..self.until(run));
             let mut written = operations
@@ -118,16 +111,10 @@ impl Acknowledgement {
                 .next()
                 .filter(|first| written.all(|file| file == *first))?;
             return find(&|op| op.file == only);
-        }
+        };
         find(&|op| {
             let name = new_path(op).rsplit('/').next().unwrap_or_default();
-            match self.place {
-                Place::Named(wanted) => name == wanted,
-                // A segment hides the entries of all older segments from its base on.
-                Place::SegmentOf(entry) => {
-                    parse_segment_name(name).is_some_and(|(base, _)| base <= entry.index)
-                }
-            }
+            (layout.may_hold)(name, self.stored)
         })
     }
 
@@ -151,9 +138,8 @@ impl Acknowledgement {
         let (node, name) = (self.node, file.name());
         let until = self.until(file.run);
         let mut writes = file.writes(self.requested_at, until);
-        if matches!(self.place, Place::SegmentOf(_)) && !file.run.is_foreign {
-            // A segment's first sector is its header, which carries no entry.
-            let is_header = |op: &OpRecord| op.offset + op.len <= SECTOR as u64;
+        if let (Stored::Entry(_), Some(layout)) = (self.stored, file.run.insight.layout) {
+            let is_header = |op: &OpRecord| op.offset + op.len <= layout.log_header_bytes;
             writes
                 .retain(|at| !matches!(file.run.event(*at), TraceEvent::Disk(op) if is_header(op)));
         }
@@ -175,7 +161,7 @@ impl Acknowledgement {
                 reason: format!(
                     "A sync of `{name}` had failed, and the data had not been written again."
                 ),
-                fix: "After a failed sync, write the data again before it is reported as durable.",
+                mistake: Some(Mistake::TrustsFailedSync),
                 notes: vec![
                     write_note(first_at),
                     report.related_to([first_at, failed_at]),
@@ -191,10 +177,10 @@ impl Acknowledgement {
         report.text += " That write was not synced.";
         Some(Cause {
             reason: format!("It was only in the cache: `{name}` had not been synced."),
-            fix: match file.run.event(self.reported_at) {
+            mistake: match file.run.event(self.reported_at) {
                 // An open may skip the sync because an earlier process has left it wrong information.
-                TraceEvent::Up(_) => "",
-                _ => "Sync the file before its data is reported as durable.",
+                TraceEvent::Up(_) => None,
+                _ => Some(Mistake::UnsyncedData),
             },
             notes: vec![write_note(lost_at), report.related_to([lost_at])],
         })
@@ -217,7 +203,7 @@ impl Acknowledgement {
         );
         Some(Cause {
             reason: format!("The directory had not been synced after `{name}` got its name."),
-            fix: "Sync the directory before the data of a new file is reported as durable.",
+            mistake: Some(Mistake::UnsyncedName),
             notes: vec![Note::new(file.named_at, Tone::Mistake, text)],
         })
     }
@@ -309,7 +295,7 @@ impl<'a> TracedFile<'a> {
         );
         Some(Cause {
             reason: "The file had been given its name before its bytes were synced.".to_owned(),
-            fix: "Sync the file, then rename it, then sync the directory.",
+            mistake: Some(Mistake::EarlyRename),
             notes: vec![
                 Note::new(lost_at, Tone::Plain, writes),
                 Note::new(named_at, Tone::Mistake, renames).related_to([lost_at]),

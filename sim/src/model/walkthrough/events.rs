@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use afterimage_disk::disk::{Callers, FateRow};
 use afterimage_host::NodeId;
 
+use super::Insight;
 use super::calls::Calls;
 use crate::disk::CrashReport;
 use crate::model::RuleId;
@@ -67,9 +68,8 @@ pub struct Walkthrough {
     /// The event that broke a rule.
     pub(crate) broken_at: Option<usize>,
     pub(crate) broken_rule: Option<RuleId>,
-    /// The members are those of a user's protocol, for which the engine's rules need not hold.
-    pub(crate) is_foreign: bool,
-    /// Only for such members. They are no records, because they depend on the build.
+    pub(crate) insight: Insight,
+    /// Only for a user's protocol. They are no records, because they depend on the build.
     pub(crate) callers: Vec<(NodeId, Callers)>,
     pub(crate) calls: Calls,
     pub(crate) effects: StepEffects,
@@ -89,9 +89,10 @@ pub struct Walkthrough {
 }
 
 impl Walkthrough {
-    pub fn new(timed: bool) -> Self {
+    pub fn new(timed: bool, insight: Insight) -> Self {
         Walkthrough {
             timed,
+            insight,
             ..Walkthrough::default()
         }
     }

@@ -3,8 +3,10 @@
 
 pub(crate) mod calls;
 pub(crate) mod events;
+mod insight;
 pub(crate) mod window;
 
 pub use self::events::{About, TraceLine, Walkthrough};
+pub use self::insight::{Insight, Layout, Mistake, Stored};
 pub use crate::model::step_note::StepNote;
 pub use crate::model::story::{Account, Note, Story, Tone};
