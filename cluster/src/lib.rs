@@ -41,4 +41,4 @@ pub use model::{
     CoreFile, Fault, Focus, Gap, GapClass, GapKind, GapState, Halt, Harm, ImageOptions, NodeFiles,
     ProgramFacts, ProgramFinding, ProgramOutcome, Start, TellingTime, millis,
 };
-pub use subject::{Cluster, ProgramRunner};
+pub use subject::{Cluster, Programs};

@@ -1,6 +1,5 @@
 //! A cluster of real programs as the subject of the simulator's runner.
 
-use std::any::Any;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -90,63 +89,53 @@ impl Cluster {
     }
 }
 
-/// The settings of a runner that only real programs follow.
-pub trait ProgramRunner {
-    /// If there is a `cluster`, its programs take the place of the protocol.
-    fn for_programs(self, cluster: Option<&Arc<Cluster>>) -> Self;
-    fn halting(&self, halt: Halt) -> Self;
-    fn focused(&self, focus: Focus) -> Self;
-    /// A run with several failures gives this verdict, if one of them has it.
-    fn expecting(&self, verdict: Verdict) -> Self;
-    /// For the explanation of a run that has failed. If it `seeks_cause`, that takes further runs.
-    fn for_failure(&self, seeks_cause: bool) -> Self;
+/// The programs of a cluster as a [`Subject`], with the settings that only real programs follow.
+#[derive(Debug, Clone)]
+pub struct Programs {
+    cluster: Arc<Cluster>,
+    settings: RunSettings,
 }
 
-impl ProgramRunner for Runner {
-    fn for_programs(self, cluster: Option<&Arc<Cluster>>) -> Self {
-        let Some(cluster) = cluster.cloned() else {
-            return self;
-        };
-        let settings = RunSettings::default();
-        self.with_subject(Arc::new(Programs { cluster, settings }))
-    }
-
-    fn halting(&self, halt: Halt) -> Self {
-        with_settings(self, |settings| settings.halt = halt)
-    }
-
-    fn focused(&self, focus: Focus) -> Self {
-        with_settings(self, |settings| settings.focus = Some(focus))
-    }
-
-    fn expecting(&self, verdict: Verdict) -> Self {
-        match verdict {
-            Verdict::Fail(invariant) => self.focused(Focus::Invariant(invariant)),
-            _ => self.clone(),
+impl Programs {
+    pub fn of(cluster: &Arc<Cluster>) -> Self {
+        Programs {
+            cluster: cluster.clone(),
+            settings: RunSettings::default(),
         }
     }
 
-    fn for_failure(&self, seeks_cause: bool) -> Self {
-        with_settings(self, |settings| {
-            settings.is_failure_confirmed = true;
-            settings.skips_cause = !seeks_cause;
-        })
+    pub fn halting(mut self, halt: Halt) -> Self {
+        self.settings.halt = halt;
+        self
     }
-}
 
-fn with_settings(runner: &Runner, change: impl FnOnce(&mut RunSettings)) -> Runner {
-    let Some(programs) = (runner.subject() as &dyn Any).downcast_ref::<Programs>() else {
-        return runner.clone();
-    };
-    let mut changed = programs.clone();
-    change(&mut changed.settings);
-    runner.clone().with_subject(Arc::new(changed))
-}
+    /// Which of several failures of a run is its verdict. `None` leaves that to the run.
+    pub fn focused(mut self, focus: Option<Focus>) -> Self {
+        self.settings.focus = focus;
+        self
+    }
 
-#[derive(Debug, Clone)]
-struct Programs {
-    cluster: Arc<Cluster>,
-    settings: RunSettings,
+    /// A run with several failures gives this verdict, if one of them has it.
+    pub fn expecting(self, verdict: Verdict) -> Self {
+        match verdict {
+            Verdict::Fail(invariant) => self.focused(Some(Focus::Invariant(invariant))),
+            _ => self,
+        }
+    }
+
+    /// For the explanation of a run that has failed. If it `seeks_cause`, that takes further runs.
+    pub fn for_failure(mut self, seeks_cause: bool) -> Self {
+        self.settings.is_failure_confirmed = true;
+        self.settings.skips_cause = !seeks_cause;
+        self
+    }
+
+    /// A runner like `runner`, for these programs with changed settings.
+    fn rerun(&self, runner: &Runner, change: impl FnOnce(&mut RunSettings)) -> Runner {
+        let mut changed = self.clone();
+        change(&mut changed.settings);
+        runner.clone().with_subject(Arc::new(changed))
+    }
 }
 
 impl Subject for Programs {
@@ -174,11 +163,11 @@ impl Subject for Programs {
     }
 
     fn repeating_failure(&self, runner: &Runner) -> Runner {
-        with_settings(runner, |settings| settings.is_failure_confirmed = true)
+        self.rerun(runner, |settings| settings.is_failure_confirmed = true)
     }
 
     fn explain(&self, runner: &Runner, failed: &RunReport) -> Option<Account> {
-        let syncing = &|site| with_settings(runner, |settings| settings.synced_site = Some(site));
+        let syncing = &|site| self.rerun(runner, |settings| settings.synced_site = Some(site));
         let reruns = Reruns { runner, syncing };
         explain::account(failed, (!self.settings.skips_cause).then_some(&reruns))
     }

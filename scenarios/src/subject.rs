@@ -3,6 +3,7 @@
 
 use std::sync::{Arc, LazyLock, OnceLock};
 
+use afterimage_cluster::{Cluster, Programs};
 use afterimage_engine_sim::EngineSubject;
 use afterimage_engine_sim::mutants::{IMPOSSIBLE, Impossible};
 use afterimage_sim::execute::{Runner, Subject};
@@ -30,6 +31,18 @@ pub fn get() -> &'static dyn Subject {
 
 pub fn runner(mutant: Option<&'static MutantInfo>) -> Runner {
     Runner::new(shared().clone(), mutant)
+}
+
+/// If there is a `cluster`, its programs take the place of the protocol, with these `settings`.
+pub fn runner_for(
+    cluster: Option<&Arc<Cluster>>,
+    mutant: Option<&'static MutantInfo>,
+    settings: impl FnOnce(Programs) -> Programs,
+) -> Runner {
+    match cluster {
+        Some(cluster) => Runner::new(Arc::new(settings(Programs::of(cluster))), mutant),
+        None => runner(mutant),
+    }
 }
 
 /// Whether this program can run plans of the scenario, which may belong to another protocol.

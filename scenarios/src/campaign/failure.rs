@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use afterimage_cluster::{Harm, ProgramOutcome, ProgramRunner, Signature};
+use afterimage_cluster::{Focus, Harm, ProgramOutcome, Signature};
 use afterimage_disk::diagnostic::safe_line;
 use afterimage_disk::numbers::plural;
 use afterimage_sim::plan::Plan;
@@ -106,11 +106,13 @@ impl Failure {
     }
 
     /// Saves and shrinks the plan of a failed run. The `first` of its kind is explained, too.
+    /// `focus` is that of the run.
     pub fn keep(
         &mut self,
         campaign: &Campaign,
         handling: &Handling,
         run: &SeedRun,
+        focus: Option<&Focus>,
         first: bool,
         progress: &mut Progress,
     ) {
@@ -174,7 +176,10 @@ impl Failure {
         if can_be_repeated && first {
             progress.set_note(|| ", explaining a failure".to_owned());
             let replay = cli::replay_command(&path, mutant.map(|mutant| mutant.name));
-            let runner = runner.for_failure(/* seeks_cause */ handling.shrinks);
+            let runner = campaign.runner(|programs| {
+                let seeks_cause = handling.shrinks;
+                programs.focused(focus.cloned()).for_failure(seeks_cause)
+            });
             let explained = runner.explain_again(&report, replay);
             if !matches!(explained.report.refusal, Some(Refusal::Interrupted)) {
                 let page = path.with_extension("html");

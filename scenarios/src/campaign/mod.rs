@@ -22,17 +22,18 @@ pub mod turns;
 pub mod twice;
 
 use std::collections::BTreeMap;
+use std::convert::identity;
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use afterimage_cluster::{Cluster, KnownText, ProgramRunner, Triage, triage};
+use afterimage_cluster::{Cluster, KnownText, Programs, Triage, triage};
 use afterimage_disk::disk::Profile;
 use afterimage_disk::rng::hash;
 use afterimage_disk::shard::Shard;
 use afterimage_engine_sim::named::NamedPlan;
 use afterimage_sim::campaign::Source;
-use afterimage_sim::execute::SeedRun;
+use afterimage_sim::execute::{Runner, SeedRun};
 use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::Plan;
 use afterimage_sim::report::Refusal;
@@ -103,6 +104,12 @@ impl Campaign {
             .collect()
     }
 
+    /// The runner of its seeds. `settings` are for the programs of its cluster, if it has one.
+    fn runner(&self, settings: impl FnOnce(Programs) -> Programs) -> Runner {
+        let runner = subject::runner_for(self.cluster.as_ref(), self.mutant, settings);
+        runner.jobs(self.jobs).until(interrupt::must_stop)
+    }
+
     /// Runs the campaign, and hands over each run in the order of the seeds. A run's `number`
     /// counts the runs of other shards too.
     pub fn run(
@@ -110,8 +117,7 @@ impl Campaign {
         searches: &Searches,
         mut take: impl FnMut(SeedRun, Triage) -> Result<ControlFlow<()>, Error>,
     ) -> Result<(), Error> {
-        let runner = subject::runner(self.mutant).for_programs(self.cluster.as_ref());
-        let runner = runner.jobs(self.jobs).until(interrupt::must_stop);
+        let runner = self.runner(identity);
         if let Some(time) = self.time.filter(|_| self.cluster.is_some()) {
             interrupt::limit_time(time)?;
         }

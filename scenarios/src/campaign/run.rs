@@ -5,7 +5,7 @@ use std::io::Write;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
-use afterimage_cluster::{ProgramRunner, Ruling, Triage};
+use afterimage_cluster::{Focus, Ruling, Triage};
 use afterimage_disk::numbers::plural;
 use afterimage_disk::parallel::ThreadRefused;
 use afterimage_sim::execute::note_failure;
@@ -201,12 +201,12 @@ impl Tally {
         let uncovered = match &triage.ruling {
             Ruling::Undecided => return Ok(ControlFlow::Continue(())),
             Ruling::Uncovered(plan, focus) => {
-                run.runner = run.runner.focused(focus.clone());
-                Some(run.runner.run(plan))
+                run.runner = campaign.runner(|programs| programs.focused(Some(focus.clone())));
+                Some((run.runner.run(plan), focus))
             }
             Ruling::Stands | Ruling::Suppressed => None,
         };
-        if (uncovered.iter()).any(|it| matches!(it.refusal, Some(Refusal::Interrupted))) {
+        if (uncovered.iter()).any(|(it, _)| matches!(it.refusal, Some(Refusal::Interrupted))) {
             return Ok(ControlFlow::Continue(()));
         }
         let own = Totals::of_run(&run);
@@ -226,10 +226,10 @@ impl Tally {
             self.run_digests.push((run.number, hex(run.report.digest)));
         }
         (self.unmatched_known).retain(|text| !triage.matched.contains(text));
-        let mut command = None;
-        if let Some(failed) = uncovered {
+        let mut focus = None;
+        if let Some((failed, uncovered)) = uncovered {
             run.report = failed;
-            command = Some(command_for_plan(campaign, &run)?);
+            focus = Some(uncovered);
         } else if matches!(triage.ruling, Ruling::Suppressed) {
             let known = KnownRun::of(&run, triage.matched[0].clone());
             if let Some(junit) = &mut self.junit {
@@ -244,7 +244,7 @@ impl Tally {
             campaign,
             handling,
             &run,
-            command,
+            focus,
             &mut self.totals,
             progress,
             out,
@@ -397,14 +397,18 @@ fn record_run(
     campaign: &Campaign,
     handling: &Handling,
     run: &SeedRun,
-    command: Option<String>,
+    focus: Option<&Focus>,
     totals: &mut Totals,
     progress: &mut Progress,
     out: &mut Out,
 ) -> Result<String, Error> {
     let (scenario, seed, verdict) = (run.scenario, run.seed, run.verdict());
     let mutant = campaign.mutant.map(|mutant| mutant.name);
-    let command = || command.map_or_else(|| command_for_seed(campaign, run), Ok);
+    // A run with a focus has uncovered a failure behind a known one, which its seed does not replay.
+    let command = || match focus {
+        Some(_) => command_for_plan(campaign, run),
+        None => command_for_seed(campaign, run),
+    };
     let mut text = match verdict {
         Verdict::Pass => return Ok(String::new()),
         _ if run.outside_fault_model().is_some() || super::has_missed(run) => {
@@ -423,8 +427,9 @@ fn record_run(
             };
             progress.suspend(|| writeln!(out, "{line}"))?;
             note_failure();
-            let kept =
-                ThreadRefused::caught(|| failure.keep(campaign, handling, run, first, progress));
+            let kept = ThreadRefused::caught(|| {
+                failure.keep(campaign, handling, run, focus, first, progress);
+            });
             delivered(kept.map_err(Error::from));
             // Only the shrunk run is described, because that is the one which the files replay.
             if will_shrink {

@@ -1,12 +1,12 @@
 //! `afterimage run --twice`, the determinism check: after each run, the campaign calls [`compare`],
 //! which repeats the seed in a child process. The child runs [`again`].
 
+use std::convert::identity;
 use std::io::{self, Write};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use afterimage_cluster::ProgramRunner;
 use afterimage_sim::execute::{Difference, SeedRun, fingerprint};
 use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::{Heal, Plan};
@@ -110,7 +110,7 @@ pub fn again(args: &AgainArgs) -> Result<Status, Error> {
     };
     let mut options = RunOptions::with_mutant(args.mutant);
     options.trace = args.trace.then_some(Detail::Everything);
-    let runner = subject::runner(args.mutant).for_programs(cluster.as_ref());
+    let runner = subject::runner_for(cluster.as_ref(), args.mutant, identity);
     let report = runner.run_with(&plan, options);
     let mut out = Out::stdout();
     writeln!(out, "{}", fingerprint(&report))?;

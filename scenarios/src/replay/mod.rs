@@ -10,7 +10,7 @@ mod perfetto;
 use std::io::Write;
 use std::path::Path;
 
-use afterimage_cluster::{Halt, ProgramFinding, ProgramOutcome, ProgramRunner};
+use afterimage_cluster::{Halt, ProgramFinding, ProgramOutcome};
 use afterimage_disk::diagnostic::safe_line;
 use afterimage_disk::numbers::{grouped, plural, seconds};
 use afterimage_sim::execute::{Runner, note_failure};
@@ -88,12 +88,12 @@ fn run_and_report(args: &ReplayArgs, loaded: LoadedPlan) -> Result<Status, Error
     options.history = history.is_some();
     let clock = Stopwatch::start();
     let runner = loaded.runner(mutant);
-    let halting = runner.halting(Halt {
+    let halt = Halt {
         at_us: args.until_us,
-        at_start: None,
-        keeps_files: false,
         core_dir: args.cores.as_deref().map(cores::create_dir).transpose()?,
-    });
+        ..Halt::default()
+    };
+    let halting = loaded.halting_runner(mutant, halt);
     let mut report = run_plan(halting, &loaded.plan, options, args, &mut out)?;
     let wall = clock.elapsed();
     if loaded.is_hand_written {

@@ -9,7 +9,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
 
 use afterimage_cluster::{
-    Halt, NodeFiles, ProgramOutcome, ProgramRunner, Start, TellingTime, millis, telling_time,
+    Halt, NodeFiles, ProgramOutcome, Start, TellingTime, millis, telling_time,
 };
 use afterimage_disk::diagnostic::safe_line;
 use afterimage_disk::disk::Kind;
@@ -109,12 +109,13 @@ fn run_until(
     options.history = true;
     // Only the trace has the times of the operations.
     options.trace = at_us.is_none().then_some(Detail::Story);
-    let runner = loaded.runner(mutant).halting(Halt {
+    let halt = Halt {
         at_us,
         at_start,
         keeps_files: true,
         core_dir: None,
-    });
+    };
+    let runner = loaded.halting_runner(mutant, halt);
     let run = runner.run_bounded(&loaded.plan, options, |_| {});
     match &run.refusal {
         Some(Refusal::Untestable { .. }) | None if !run.programs().files.is_empty() => Ok(run),

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use afterimage_cluster::{Cluster, ProgramRunner};
+use afterimage_cluster::{Cluster, Halt};
 use afterimage_disk::disk::Profile;
 use afterimage_sim::execute::Runner;
 use afterimage_sim::mutants::MutantInfo;
@@ -37,12 +37,19 @@ pub struct LoadedPlan {
 impl LoadedPlan {
     /// The runner with the plan's members.
     pub fn runner(&self, mutant: Option<&'static MutantInfo>) -> Runner {
-        let runner = subject::runner(mutant).for_programs(self.cluster.as_ref());
-        let runner = runner.until(crate::interrupt::requested);
-        match self.expect.first() {
-            Some(expected) => runner.expecting(expected.verdict),
-            None => runner,
-        }
+        self.halting_runner(mutant, Halt::default())
+    }
+
+    /// Only real programs can halt.
+    pub fn halting_runner(&self, mutant: Option<&'static MutantInfo>, halt: Halt) -> Runner {
+        let runner = subject::runner_for(self.cluster.as_ref(), mutant, |programs| {
+            let programs = programs.halting(halt);
+            match self.expect.first() {
+                Some(expected) => programs.expecting(expected.verdict),
+                None => programs,
+            }
+        });
+        runner.until(crate::interrupt::requested)
     }
 }
 

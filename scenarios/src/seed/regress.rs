@@ -5,7 +5,6 @@ use std::io::Write;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
-use afterimage_cluster::ProgramRunner;
 use afterimage_disk::numbers::plural;
 use afterimage_sim::execute::{note_failure, pool};
 use afterimage_sim::mutants::MutantInfo;
@@ -193,10 +192,9 @@ pub(super) fn verdict_of(
         if !matches!(expected, Verdict::Fail(_)) {
             options = options.traced(Detail::Story);
         }
-        let runner = subject::runner(mutant).for_programs(file.cluster.as_ref());
-        let mut report = runner
-            .expecting(expected)
-            .run_bounded(plan, options, |_| {});
+        let runner =
+            subject::runner_for(file.cluster.as_ref(), mutant, |it| it.expecting(expected));
+        let mut report = runner.run_bounded(plan, options, |_| {});
         if file.is_hand_written {
             require_effects(&mut report);
         }

@@ -1,11 +1,11 @@
 //! `afterimage renew`: a change of timing can make a regression test miss its seeded bug or its coverage
 //! points. This finds a plan near the old one that meets all of the file's expectations, and puts it in place.
 
+use std::convert::identity;
 use std::io::Write;
 use std::ops::ControlFlow;
 use std::path::Path;
 
-use afterimage_cluster::ProgramRunner;
 use afterimage_disk::numbers::plural;
 use afterimage_sim::execute::pool;
 use afterimage_sim::mutants::MutantInfo;
@@ -141,9 +141,7 @@ fn renew_file(
         }
     }
     let reaches = &file.file.reaches;
-    let budgets = subject::runner(None)
-        .for_programs(file.cluster.as_ref())
-        .budgets();
+    let budgets = subject::runner_for(file.cluster.as_ref(), None, identity).budgets();
     let budget = args.budget.unwrap_or(budgets.renew);
     let jobs = cli::jobs(args.jobs);
     if !reaches.is_empty() && (misses_points || goal.is_some()) {
@@ -172,8 +170,9 @@ fn renew_file(
     let Some((tried, failed)) = find(file, &all, budget, jobs) else {
         return Ok(Err(not_found(&format!("fails with {invariant}"), budget)));
     };
-    let runner = subject::runner(mutant).for_programs(file.cluster.as_ref());
-    let runner = runner.expecting(Verdict::Fail(invariant));
+    let runner = subject::runner_for(file.cluster.as_ref(), mutant, |it| {
+        it.expecting(Verdict::Fail(invariant))
+    });
     let shrunk = smallest_with_progress(runner, &goal, failed, jobs, budgets.shrink_renewed);
     let plan = shrunk.report.resolved.clone();
     replace_plan(path, &plan)?;
@@ -207,10 +206,9 @@ fn find(
             .flatten();
         let plan = plan.unwrap_or_else(|| near(old, seed));
         let run = |plan: &Plan, &(mutant, verdict): &(_, Verdict)| {
-            let runner = subject::runner(mutant).for_programs(file.cluster.as_ref());
-            let report = runner
-                .expecting(verdict)
-                .run_with(plan, RunOptions::with_mutant(mutant));
+            let runner =
+                subject::runner_for(file.cluster.as_ref(), mutant, |it| it.expecting(verdict));
+            let report = runner.run_with(plan, RunOptions::with_mutant(mutant));
             let is_reached =
                 mutant.is_some() || regress::missed_points(reaches, &report).is_empty();
             (report.verdict == verdict && is_reached).then_some(report)

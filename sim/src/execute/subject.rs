@@ -1,6 +1,5 @@
 //! What a runner tests, and how many runs it can afford for that.
 
-use std::any::Any;
 use std::fmt::Debug;
 use std::panic::RefUnwindSafe;
 
@@ -17,7 +16,7 @@ use crate::model::{Plan, RunReport};
 /// What a [`Runner`] tests: a [user's protocol](super::protocol::UserProtocol), or members that another
 /// crate implements. Only [`Subject::run`] is required.
 #[allow(unused_variables, reason = "the names document the arguments")]
-pub trait Subject: Any + Debug + Send + Sync + RefUnwindSafe {
+pub trait Subject: Debug + Send + Sync + RefUnwindSafe + 'static {
     /// Carries out the plan on this thread. With a sink, the trace keeps only its latest events.
     fn run(
         &self,
