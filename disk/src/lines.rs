@@ -1,5 +1,7 @@
 //! Prepares text for a terminal: breaks it into lines, and escapes control characters.
 
+use textwrap::{Options, WordSeparator, WordSplitter, WrapAlgorithm};
+
 /// The width of a terminal in columns.
 pub const WIDTH: usize = 80;
 
@@ -42,20 +44,37 @@ pub fn wrapped(first: &str, next: &str, text: &str) -> Vec<String> {
 }
 
 pub(crate) fn wrapped_at(width: usize, first: &str, next: &str, text: &str) -> Vec<String> {
-    let mut lines = Vec::new();
-    let mut line = first.to_owned();
-    let mut has_word = false;
-    for word in text.split(' ') {
-        if has_word && line.chars().count() + 1 + word.chars().count() > width {
-            lines.push(std::mem::replace(&mut line, next.to_owned()));
-            has_word = false;
-        }
-        if has_word {
-            line.push(' ');
-        }
-        line.push_str(word);
-        has_word = true;
+    // textwrap leaves an empty line without its prefix.
+    if text.is_empty() {
+        return vec![first.to_owned()];
     }
-    lines.push(line);
-    lines
+    // Its defaults depend on features that another crate of the user's build may turn on.
+    let options = Options::new(width)
+        .initial_indent(first)
+        .subsequent_indent(next)
+        .wrap_algorithm(WrapAlgorithm::FirstFit)
+        .word_separator(WordSeparator::AsciiSpace)
+        .word_splitter(WordSplitter::NoHyphenation)
+        .break_words(false);
+    Vec::from_iter(textwrap::wrap(text, options).into_iter().map(String::from))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_break_only_at_spaces_and_keep_their_prefix() {
+        let (fits, path) = ("x".repeat(WIDTH - 5), "a-b/".repeat(WIDTH));
+        assert_eq!(
+            wrapped("1: ", "  ", &format!("{fits} a b {path}")),
+            [
+                format!("1: {fits} a"),
+                "  b".to_owned(),
+                format!("  {path}")
+            ]
+        );
+        assert_eq!(wrapped("1: ", "  ", ""), ["1: "]);
+        assert_eq!(wrapped("1: ", "  ", " "), ["1: "]);
+    }
 }

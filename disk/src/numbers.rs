@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use bytesize::ByteSize;
+use thousands::Separable;
+
 /// `1 seed`, `2,000 seeds`.
 pub fn plural(n: u64, what: &str) -> String {
     let s = if n == 1 { "" } else { "s" };
@@ -10,28 +13,12 @@ pub fn plural(n: u64, what: &str) -> String {
 
 /// `1,234,567`.
 pub fn grouped(n: u64) -> String {
-    let digits = n.to_string();
-    let mut text = String::new();
-    for (i, digit) in digits.chars().enumerate() {
-        if i > 0 && (digits.len() - i).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
+    n.separate_with_commas()
 }
 
-/// `512 MiB`, `1.5 GiB`: rounded down.
+/// `512 MiB`, `1.5 GiB`.
 pub fn bytes_in_words(bytes: u64) -> String {
-    let units = [(30, "GiB"), (20, "MiB"), (10, "KiB")];
-    let Some((shift, unit)) = units.into_iter().find(|(shift, _)| bytes >> shift > 0) else {
-        return plural(bytes, "byte");
-    };
-    let whole = grouped(bytes >> shift);
-    match (bytes % (1 << shift) * 10) >> shift {
-        0 => format!("{whole} {unit}"),
-        tenths => format!("{whole}.{tenths} {unit}"),
-    }
+    ByteSize(bytes).to_string().replace(".0 ", " ")
 }
 
 /// `1.25 s`.
@@ -53,5 +40,11 @@ mod tests {
         check(999, "999");
         check(1_000, "1,000");
         check(12_345_678, "12,345,678");
+    }
+
+    #[test]
+    fn a_size_has_a_decimal_only_if_it_needs_one() {
+        let sizes = [100, 1 << 10, 3 << 19, 10 << 20, 16 << 30].map(bytes_in_words);
+        assert_eq!(sizes, ["100 B", "1 KiB", "1.5 MiB", "10 MiB", "16 GiB"]);
     }
 }

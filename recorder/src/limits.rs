@@ -9,6 +9,8 @@ use std::sync::{LazyLock, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use afterimage_disk::numbers::bytes_in_words;
+use procfs_core::process::Status;
+use procfs_core::{FromRead, Meminfo};
 
 use crate::omission::Omission;
 use crate::recording::{ReadError, Recording};
@@ -84,7 +86,7 @@ impl MemoryWatch {
         let mut looked = lock(&self.looked);
         if looked.is_none_or(|looked| looked.elapsed() > MEMORY_INTERVAL) {
             *looked = Some(sys::now());
-            if kibibytes_in("/proc/self/status", "RssAnon:").is_some_and(|used| used > self.max) {
+            if anonymous_memory().is_some_and(|used| used > self.max) {
                 let max = bytes_in_words(self.max);
                 let what = || format!("the memory limit of {max} was reached (--max-memory)");
                 self.excess.get_or_init(what);
@@ -126,11 +128,9 @@ pub(crate) fn left_out(
     unsynced.into_iter().chain(memory).collect()
 }
 
-/// A line such as `MemTotal:  16 kB`, in bytes.
-fn kibibytes_in(file: &str, label: &str) -> Option<u64> {
-    let text = fs::read_to_string(file).ok()?;
-    let rest = text.lines().find_map(|line| line.strip_prefix(label))?;
-    Some(rest.split_whitespace().next()?.parse::<u64>().ok()? << 10)
+/// Of this process, in bytes.
+fn anonymous_memory() -> Option<u64> {
+    Some(Status::from_file("/proc/self/status").ok()?.rssanon? << 10)
 }
 
 /// The least of the RAM and the limits of this process's control groups.
@@ -143,9 +143,8 @@ fn memory_of_machine() -> Option<u64> {
     let files = files.chain([root.join("memory/memory.limit_in_bytes")]);
     // A group without a limit has no such file, or the word `max` in it.
     let limits = files.filter_map(|file| fs::read_to_string(file).ok()?.trim().parse().ok());
-    limits
-        .chain(kibibytes_in("/proc/meminfo", "MemTotal:"))
-        .min()
+    let ram = Meminfo::from_file("/proc/meminfo").map(|info| info.mem_total);
+    limits.chain(ram).min()
 }
 
 /// `/tmp` is often in memory, and `/var/tmp` is not.

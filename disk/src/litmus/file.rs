@@ -146,7 +146,7 @@ impl FromStr for Suite {
     type Err = LitmusError;
 
     fn from_str(text: &str) -> Result<Self, LitmusError> {
-        let suite: Suite = serde_json::from_str(text.trim_start_matches('\u{feff}'))?;
+        let suite: Suite = serde_json::from_str(text)?;
         for test in &suite.tests {
             let mut labels = BTreeSet::from([START]);
             for step in &test.steps {

@@ -2,12 +2,13 @@
 //! the stack of a thread that is blocked in a file operation on the FUSE mount.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io;
+use std::fmt::Display;
+use std::fs::File;
 use std::os::unix::fs::FileExt;
-use std::path::Path;
 use std::sync::{Arc, Mutex};
 
+use procfs_core::FromRead;
+use procfs_core::process::{MMPermissions, MMapPath, MemoryMap, MemoryMaps, Status};
 use rustix::io::Errno;
 
 use super::known::KnownStacks;
@@ -81,13 +82,11 @@ pub(super) enum Holds {
 }
 
 pub(super) fn process_of(tid: u32) -> Result<u32, String> {
-    let status = fs::read_to_string(format!("/proc/{tid}/status")).map_err(unreadable)?;
-    let pid = status.lines().find_map(|line| line.strip_prefix("Tgid:"));
-    pid.and_then(|pid| pid.trim().parse().ok())
-        .ok_or_else(|| "a thread's process is not known".into())
+    let status = Status::from_file(format!("/proc/{tid}/status")).map_err(unreadable)?;
+    Ok(status.tgid.cast_unsigned())
 }
 
-fn unreadable(error: io::Error) -> String {
+fn unreadable(error: impl Display) -> String {
     format!("a thread's stack could not be read: {error}")
 }
 
@@ -150,9 +149,9 @@ impl Process {
     }
 
     pub fn read_maps(&self, modules: &Modules) -> Arc<Maps> {
-        let text = fs::read_to_string(format!("/proc/{}/maps", self.pid)).unwrap_or_default();
-        let maps = text.lines().filter_map(|line| Map::parse(line, modules));
-        let all: Vec<_> = maps.collect();
+        // A process that has ended has no maps.
+        let maps = MemoryMaps::from_file(format!("/proc/{}/maps", self.pid));
+        let all = Vec::from_iter(maps.iter().flatten().map(|map| Map::new(map, modules)));
         let mut exports = BTreeMap::new();
         // The executable comes first, and its copy of a library's variable is the one in use.
         for map in all.iter().rev() {
@@ -206,28 +205,21 @@ impl Maps {
 }
 
 impl Map {
-    /// `FROM-TO MODE OFFSET DEVICE INODE PATH`
-    fn parse(line: &str, modules: &Modules) -> Option<Map> {
-        let hex = |word| u64::from_str_radix(word, 16).ok();
-        let mut words = line.splitn(6, ' ');
-        let (from, to) = words.next()?.split_once('-')?;
-        let (from, to) = (hex(from)?, hex(to)?);
-        let is_executable = words.next()?.contains('x');
-        let offset = hex(words.next()?)?;
-        let path = words.nth(2).map_or("", str::trim_start);
-        let holds = if path.starts_with('/') && modules.is_mounted(Path::new(path)) {
-            Holds::Mounted
-        } else if is_executable && path.starts_with('/') {
-            let module = modules.open(path);
-            let found = module.and_then(|m| Some((m.address(offset)?, m)));
-            found.map_or(Holds::Data, |(address, module)| {
-                Holds::Code(module, from.wrapping_sub(address))
-            })
-        } else if is_executable && path.is_empty() {
-            Holds::Generated
-        } else {
-            Holds::Data
+    fn new(map: &MemoryMap, modules: &Modules) -> Map {
+        let (from, to) = map.address;
+        let is_executable = map.perms.contains(MMPermissions::EXECUTE);
+        let holds = match &map.pathname {
+            MMapPath::Path(path) if modules.is_mounted(path) => Holds::Mounted,
+            MMapPath::Path(path) if is_executable && path.is_absolute() => {
+                let module = path.to_str().and_then(|path| modules.open(path));
+                let found = module.and_then(|m| Some((m.address(map.offset)?, m)));
+                found.map_or(Holds::Data, |(address, module)| {
+                    Holds::Code(module, from.wrapping_sub(address))
+                })
+            }
+            MMapPath::Anonymous if is_executable => Holds::Generated,
+            _ => Holds::Data,
         };
-        Some(Map { from, to, holds })
+        Map { from, to, holds }
     }
 }

@@ -65,7 +65,8 @@ pub fn shell_path(path: &str) -> String {
     }
 }
 
-/// Quotes a text as one shell argument, if necessary.
+/// Quotes a text as one shell argument, if necessary. `shlex` would also quote each `--name=value`,
+/// each list with commas, and each word that is not ASCII.
 pub fn shell_word(text: &str) -> String {
     let plain = |c: char| c.is_alphanumeric() || "-_./=+:,@%".contains(c);
     if !text.is_empty() && text.chars().all(plain) {

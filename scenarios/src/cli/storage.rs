@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use afterimage_recorder::Limits;
 use clap::Args;
+use parse_size::Config;
 
 #[derive(Debug, Args)]
 pub struct StorageArgs {
@@ -49,20 +50,10 @@ impl LimitArgs {
 
 /// The units are powers of 1024, however they are spelled.
 fn size(text: &str) -> Result<u64, String> {
-    let (number, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
-    let shift = match &*unit.to_ascii_lowercase() {
-        "k" | "kb" | "kib" => Some(10),
-        "m" | "mb" | "mib" => Some(20),
-        "g" | "gb" | "gib" => Some(30),
-        "t" | "tb" | "tib" => Some(40),
-        _ => None,
-    };
-    let number = number.parse::<u64>().ok().filter(|number| *number > 0);
-    let bytes = number
-        .zip(shift)
-        .and_then(|(number, shift)| number.checked_mul(1 << shift));
-    bytes
-        .ok_or_else(|| "expected a whole number above 0 with a unit, such as 500M or 4G".to_owned())
+    // A number without a unit counts as 0, and so is refused.
+    let units = Config::new().with_binary().with_default_factor(0);
+    let bytes = units.parse_size(text).ok().filter(|bytes| *bytes > 0);
+    bytes.ok_or_else(|| "expected a number above 0 with a unit, such as 500M or 4G".to_owned())
 }
 
 #[cfg(test)]
@@ -73,7 +64,8 @@ mod tests {
     fn a_size_needs_a_unit() {
         assert_eq!(size("500M"), Ok(500 << 20));
         assert_eq!(size("4GiB"), Ok(4 << 30));
-        for wrong in ["", "500", "0M", "M", "1.5G", "-1G", "4X", "99999999999T"] {
+        assert_eq!(size("1.5gb"), Ok(3 << 29));
+        for wrong in ["", "500", "0M", "M", "-1G", "4X", "99999999999T"] {
             assert!(size(wrong).is_err(), "{wrong}");
         }
     }
