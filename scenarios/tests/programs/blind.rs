@@ -418,7 +418,7 @@ fn a_program_must_save_its_data_in_the_tested_directory() {
                 shell.script("program", &script);
                 let line = format!(
                     "mkdir home; echo old > home/blob; HOME=$PWD/home afterimage test {QUICK} \
-                     --recorder {recorder} --check ./check {options} --json - -- ./program"
+                     --recorder {recorder} --check ./check --no-later-saves {options} --json - -- ./program"
                 );
                 let remedy = blind_for.filter(|_| options.is_empty());
                 let report = shell.json(&line, if remedy.is_some() { 3 } else { 0 });

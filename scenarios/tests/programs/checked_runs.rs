@@ -80,7 +80,9 @@ fn a_line_that_may_begin_with_a_new_key_is_not_withheld_in_silence() {
         let save = "echo $key > $key; $s $key .; echo $key saved";
         checked(
             check,
-            &format!("{start}; {key}; {save}; rm running; sync .; echo done"),
+            &format!(
+                "{start}; for i in 1 2; do {key}; {save}; done; rm running; sync .; echo done"
+            ),
         )
     };
     assert_has(
@@ -109,7 +111,7 @@ fn a_loss_after_any_kill_is_no_pass() {
     // No kill has the lines of the clean exit and other files, so nothing proves a loss.
     let (text, _) = test(
         &recovering("rm -f id*", &format!("{mark}; {save}")),
-        &format!("{CHECK} --level 1"),
+        CHECK,
         3,
     );
     assert_has(&text, &["but not one after a clean exit"]);
@@ -129,15 +131,21 @@ fn a_check_that_knows_only_one_run_raises_no_alarm() {
         &program,
     );
     assert_has(&test(&one_line, CHECK, 0).0, &["also rejects a second run"]);
-    // The leftover commits the save.
-    let intent = "if [ -s pending ]; then echo new >> log; sync log; rm pending; sync .; fi";
-    let intends = format!("{intent}; echo 1 > pending; sync pending .; {intent}; echo saved");
-    let check = format!("{COUNTS} && {at_most_one}");
+    // The leftover commits the save. Without the comparison, a recovery can repeat it.
+    let intending = |is_due: &str| {
+        let redo = format!("if {is_due}; then echo new >> log; fi; sync log; rm pending; sync .");
+        let intent = format!("if [ -s pending ]; then {redo}; fi");
+        let announce = "wc -l < log > pending; sync pending .";
+        let program = format!("{intent}; {announce}; {intent}; echo saved");
+        checked(&format!("{COUNTS} && {at_most_one}"), &program)
+    };
+    let on_btrfs = format!("{CHECK} --profile btrfs");
     test(
-        &checked(&check, &intends),
-        &format!("{CHECK} --profile btrfs"),
+        &intending("[ $(wc -l < log) = $(cat pending) ]"),
+        &on_btrfs,
         0,
     );
+    test(&intending("true"), &on_btrfs, 3);
     let tidies = format!("if [ -e t ]; then rm t; echo tidied; fi; {program}");
     test(&checked(COUNTS, &tidies), CHECK, 0);
 }
@@ -161,6 +169,8 @@ fn a_next_run_without_a_verdict_is_in_the_report() {
     );
     assert_has(&test(&marks, CHECK, 3).0, &["but not after a clean exit"]);
     test(&marks, &format!("{CHECK} --known 'unclean end'"), 0);
+    let elsewhere = once("echo > $(dirname $0)/t; rm $(dirname $0)/t");
+    assert_has(&test(&elsewhere, CHECK, 3).0, &["are read-only"]);
     let hangs = once("exec tail -f /dev/null");
     let (text, _) = test(&hangs, &format!("{CHECK} --check-limit 3s"), 3);
     assert_has(&text, &["the next run does not end in time"]);

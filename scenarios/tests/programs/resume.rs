@@ -199,13 +199,16 @@ fn an_old_or_new_search_of_a_release_resumes_under_its_own_rule() {
 #[test]
 fn a_search_that_is_stopped_among_the_next_runs_goes_on_with_the_rest() {
     require!(recorder());
-    stop_among_next_runs("--observe ./show");
-    stop_among_next_runs("--check ./counts");
+    stop_among_next_runs("--observe ./show", 2);
+    // Two restarts come first.
+    stop_among_next_runs("--check ./counts", 4);
 }
 
-fn stop_among_next_runs(check: &str) {
-    // Counts the runs beside the temporary file, and interrupts the command at the second.
-    let count = "echo >> \"$RUNS\"; [ \"$(wc -l < \"$RUNS\")\" != 2 ] || { kill -INT $PPID; until grep -q stopping <&3; do :; done; }";
+fn stop_among_next_runs(check: &str, last_run: u32) {
+    // Counts the runs beside the temporary file, and interrupts the command at the last.
+    let count = format!(
+        "echo >> \"$RUNS\"; [ \"$(wc -l < \"$RUNS\")\" != {last_run} ] || {{ kill -INT $PPID; until grep -q stopping <&3; do :; done; }}"
+    );
     let shell = super::restarts::shell(
         "cat log",
         &format!("if [ -e t ]; then {count}; fi; {REPLACE}; echo saved"),
