@@ -176,3 +176,4 @@ lint:
 # The main job of CI. It expects root, and installs packages.
 ci:
     .ci/run
+    .ci/beside

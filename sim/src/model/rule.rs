@@ -1,5 +1,4 @@
-//! The rules that a run can break. Each belongs to one of the released invariants, which can get no
-//! new name.
+//! The rules that a run can break. Each belongs to an invariant, whose name seed files store.
 
 use std::fmt;
 
