@@ -33,7 +33,7 @@ pub struct ClusterFile {
     pub(crate) variable_sources: VariableSources,
     /// Empty until the file is resolved.
     pub(crate) variables: VariableValues,
-    /// The mounted files and directories whose text is masked, wherever a machine has them.
+    /// The files and directories whose text is masked.
     pub(crate) secrets: Vec<String>,
     /// The layouts and archives in which the names of images are looked up.
     pub images: Vec<String>,

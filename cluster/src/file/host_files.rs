@@ -148,13 +148,16 @@ impl ClusterFile {
             .collect()
     }
 
-    /// Each file that a mount copies, with its path in the container. Like the mount, this follows links.
-    pub fn mounted_files(&self, dir: &Path) -> BTreeSet<(PathBuf, PathBuf)> {
+    /// Each file that a mount copies, with its path in the container. Then each file of `secrets`,
+    /// with its path as listed, because a program of the host needs no mount.
+    pub fn given_files(&self, dir: &Path) -> Vec<(PathBuf, PathBuf)> {
         let images = self.all_commands().flat_map(|command| &command.image);
-        let mut files = BTreeSet::new();
-        for (target, source) in BTreeSet::from_iter(images.flat_map(|image| &image.mounts)) {
+        let mounts = BTreeSet::from_iter(images.flat_map(|image| &image.mounts));
+        let secrets = self.secrets.iter().map(|secret| (secret, secret));
+        let mut files = Vec::new();
+        for (target, source) in mounts.into_iter().chain(secrets) {
             let source = dir.join(source);
-            // The mount reports what can't be read.
+            // A mount follows links too, and reports what can't be read.
             let entries = WalkDir::new(&source)
                 .follow_links(true)
                 .into_iter()
@@ -162,15 +165,15 @@ impl ClusterFile {
             for file in entries.filter(|entry| entry.file_type().is_file()) {
                 let inner = file.path().iter().skip(source.iter().count());
                 let target = Path::new(target).iter().chain(inner).collect();
-                files.insert((target, file.into_path()));
+                files.push((target, file.into_path()));
             }
         }
         files
     }
 
-    /// Masks the mounted files that are secrets, and the secret values in mounted files of variables.
+    /// Masks the files that are secrets, and the secret values in mounted files of variables.
     pub(crate) fn mask_secret_files(&mut self, dir: &Path) {
-        for (target, source) in self.mounted_files(dir) {
+        for (target, source) in self.given_files(dir) {
             let is_declared = |secret: &String| source.starts_with(dir.join(secret));
             let is_secret = target.starts_with(SECRETS_DIR) || self.secrets.iter().any(is_declared);
             let is_small = |file: Metadata| file.len() <= SECRET_BYTES_MAX;

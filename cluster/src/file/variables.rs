@@ -127,7 +127,17 @@ impl VariableValues {
 
     /// The same for only the secrets among the file's variables.
     pub(super) fn add_env_file(&mut self, target: &str, text: &str) {
-        self.hide(secret_parts(text), &format!("{{{target}}}"));
+        let shown = format!("{{{target}}}");
+        // The program may read a file that Compose would refuse.
+        let definitions = Variables::new(BTreeMap::new())
+            .read_file(text)
+            .unwrap_or_default();
+        for (name, definition) in definitions {
+            if is_secret(&name) && !["true", "false"].contains(&&*definition.value) {
+                self.add_masks(&name, &definition.value, &shown);
+            }
+        }
+        self.hide(secret_parts(text), &shown);
     }
 
     fn add_masks(&mut self, name: &str, value: &str, shown: &str) {

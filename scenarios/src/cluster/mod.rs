@@ -79,7 +79,7 @@ fn build(
     for source in parsed
         .named_paths(&dir)
         .into_iter()
-        .chain(parsed.mounted_files(&dir).into_iter().map(|(_, file)| file))
+        .chain(parsed.given_files(&dir).into_iter().map(|(_, file)| file))
         .chain([path.to_owned()])
     {
         out::privacy::note_source(&source);

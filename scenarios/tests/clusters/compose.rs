@@ -346,7 +346,7 @@ fn with_secrets() -> Result<Shell, String> {
     shell.put("keys/db", "secret-in-a-directory\n");
     shell.put(
         "app/.env",
-        "MODE=public-mode\nDB_PASSWORD=secret-that-is-mounted\n",
+        "MODE=public-mode\nDB_PASSWORD=x7?secret-that-is-mounted\n",
     );
     shell.put(
         "expected",

@@ -31,3 +31,24 @@ fn the_files_of_a_failure_are_private_only_if_a_source_is() {
         assert_eq!(modes.trim(), mode, "{private}, {variable}");
     }
 }
+
+#[test]
+fn a_listed_secret_is_masked_without_a_mount() {
+    let shell = require!(toy());
+    shell.put("pw.txt", "made-up-password\n");
+    let node = "[[node]]\ncommand = 'echo got $(cat pw.txt); exit 1'";
+    for (secrets, shown) in [
+        ("['pw.txt']", "got {pw.txt}"),
+        ("[]", "got made-up-password"),
+    ] {
+        shell.put(
+            "a.toml",
+            &format!("version = 1\nsecrets = {secrets}\n{node}\n"),
+        );
+        let output = shell.sh(
+            "afterimage cluster a.toml --seeds 1 --no-shrink 2>&1; true",
+            0,
+        );
+        assert!(output.contains(shown), "{output}");
+    }
+}
