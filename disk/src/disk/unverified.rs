@@ -6,8 +6,8 @@
 //!
 //! | The kind | Further evidence |
 //! |---|---|
-//! | recurs, and shares no file with others | none |
-//! | recurs, and has files of its own beside shared ones | the check accepts the absence of its own files |
+//! | recurs, shares no file with others, and removes none | none |
+//! | recurs, and has files of its own beside shared or removed ones | the check accepts the absence of its own files |
 //! | occurs once, and names a file of its own | the same, at the last examined save |
 //! | recurs, is a verb, and only appends or removes | the check rejects the earlier files at each save of another verb |
 
@@ -212,7 +212,10 @@ pub fn ignored_kind<E>(
                 is_in_order = is_in_order || answers_always(false, &other, &mut accepts)?;
             }
             is_in_order
-        } else if own == paths && members.len() > 1 {
+        } else if own == paths
+            && members.len() > 1
+            && !members.iter().any(|save| saves[*save].has_removed)
+        {
             true
         } else {
             // A single line may follow the save of another writer, whose own line comes later.

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use afterimage_disk::explain::{self, CrashSpec};
+use afterimage_disk::explain::{self, CrashSpec, FindingKind};
 use afterimage_disk::explore::Level;
 use afterimage_disk::recording::{Outline, role};
 
@@ -191,6 +191,9 @@ fn conclude(
         .iter()
         .rposition(|event| event.op.is_print());
     match (after(exit)?, last_line) {
+        (Outcome::Failed(second), _) if lacks_only_syncs(&second) => {
+            return Ok(Conclusion::Failed(second));
+        }
         (Outcome::Failed(_), _) => {
             return Ok(Conclusion::Untested(Some(Untested::CheckKnowsOneRun)));
         }
@@ -202,6 +205,12 @@ fn conclude(
     Ok(Conclusion::Blind(Omission::RejectedAfterKill(
         run.first.to_string(),
     )))
+}
+
+/// Syncs make the check pass, so it does know a second run.
+fn lacks_only_syncs(run: &Recovery) -> bool {
+    let mut findings = run.explained.findings.iter();
+    findings.len() > 0 && findings.all(|found| found.kind == FindingKind::MissingSync)
 }
 
 /// One for each transient entry, and for the first sync of each kind of file.

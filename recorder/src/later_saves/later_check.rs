@@ -14,7 +14,7 @@ use crate::recording::{Op, Recording};
 #[derive(Default)]
 pub(super) struct LaterLines {
     pub acknowledgements: Vec<usize>,
-    /// These follow a write, but begin like no line of the first run: with a new key, or as a recovery's line.
+    /// These follow a change of files, but begin like no line of the first run: with a new key, or as a recovery's line.
     pub unclear: Vec<usize>,
 }
 
@@ -28,16 +28,16 @@ impl LaterLines {
                 .enumerate()
                 .skip(run.earlier_lines())
         };
-        // Each line may begin with a new key.
-        let takes_all =
-            AckTexts::of(recording).are_given() || !printed().any(|(_, line)| is_known(line));
+        let are_given = AckTexts::of(recording).are_given();
+        let has_only_new_keys = !printed().any(|(_, line)| is_known(line));
         let events = &run.recording.events[run.earlier_events..];
         let saves = events.split_inclusive(|event| event.op.is_print());
         let mut lines = LaterLines::default();
         for ((index, line), save) in printed().zip(saves) {
-            if takes_all || is_known(line) {
+            let follows_change = save.iter().any(|event| changes_files(&event.op));
+            if are_given || is_known(line) || (follows_change && has_only_new_keys) {
                 lines.acknowledgements.push(index);
-            } else if save.iter().any(|event| adds_data(&event.op)) {
+            } else if follows_change {
                 lines.unclear.push(index);
             }
         }
@@ -45,17 +45,16 @@ impl LaterLines {
     }
 }
 
-fn adds_data(op: &Op) -> bool {
-    op.page().is_some()
-        || matches!(
-            op,
-            Op::Write { .. }
-                | Op::Create { .. }
-                | Op::CreateDir { .. }
-                | Op::Rename { .. }
-                | Op::Link { .. }
-                | Op::Symlink { .. }
-        )
+fn changes_files(op: &Op) -> bool {
+    !matches!(
+        op,
+        Op::Print { .. }
+            | Op::Sync { .. }
+            | Op::SyncFailed { .. }
+            | Op::SyncRange { .. }
+            | Op::SyncDir { .. }
+            | Op::SyncAll
+    )
 }
 
 pub(super) struct LaterCheck<'a, 'c> {

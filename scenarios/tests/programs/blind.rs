@@ -155,6 +155,21 @@ fn a_kind_may_stand_after_its_key_occur_once_delete_or_append() {
 }
 
 #[test]
+fn a_compaction_into_a_file_of_its_own_is_no_ignored_kind() {
+    require!(recorder());
+    let shell = Shell::new();
+    let put = "echo $key > $key.rec; sync $key.rec .; echo put $key";
+    let compact = "cat snap *.rec > t 2>/dev/null; sync t; mv t snap; sync .; rm *.rec; sync .; echo compacted";
+    let rounds =
+        format!("for round in 1 2; do for key in a$round b$round; do {put}; done; {compact}; done");
+    shell.script("program", &format!("#!/bin/sh\n{rounds}\n"));
+    let check =
+        "for key in $(sed -n 's/put //p' $2); do grep -qsx $key $1/snap $1/$key.rec || exit; done";
+    shell.script("check", &format!("#!/bin/sh\n{check}\n"));
+    assert_sees(&shell, "--check ./check --no-later-saves", "./program");
+}
+
+#[test]
 fn a_check_must_verify_the_last_of_many_kinds() {
     require!(recorder());
     let kinds = "a b c d e f g h i j k l m n o p z";

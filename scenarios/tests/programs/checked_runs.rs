@@ -147,7 +147,30 @@ fn a_check_that_knows_only_one_run_raises_no_alarm() {
     );
     test(&intending("true"), &on_btrfs, 3);
     let tidies = format!("if [ -e t ]; then rm t; echo tidied; fi; {program}");
-    test(&checked(COUNTS, &tidies), CHECK, 0);
+    // That line may acknowledge a deletion.
+    test(&checked(COUNTS, &tidies), CHECK, 3);
+    test(
+        &checked(COUNTS, &tidies),
+        &format!("{CHECK} --ack saved"),
+        0,
+    );
+    let of_keys = "for key in $(cat $2); do grep -qx $key $1/$key || exit; done";
+    let save = "key=$(date +%N | tr 0-9 a-j); echo $key > t; sync t; mv t $key; sync .; echo $key";
+    let announces = format!("[ ! -e t ] || echo recovering; {save}");
+    test(&checked(of_keys, &announces), CHECK, 0);
+}
+
+#[test]
+fn a_sync_that_only_later_runs_omit_is_a_finding() {
+    require!(recorder());
+    let check = "for key in $(cat $2); do grep -qx $key $1/store/$key || exit; done";
+    let later = |sync: &str| {
+        let start = format!("s=sync; [ ! -e store ] || s={sync}; mkdir -p store; sync .");
+        let save = "key=id$(date +%N); echo $key > store/$key; $s store/$key store; echo $key";
+        checked(check, &format!("{start}; {save}"))
+    };
+    test(&later(":"), CHECK, 1);
+    test(&later("sync"), CHECK, 0);
 }
 
 #[test]
