@@ -33,8 +33,10 @@ impl LaterLines {
         let events = &run.recording.events[run.earlier_events..];
         let saves = events.split_inclusive(|event| event.op.is_print());
         let mut lines = LaterLines::default();
+        // One save may be followed by several lines.
+        let mut follows_change = false;
         for ((index, line), save) in printed().zip(saves) {
-            let follows_change = save.iter().any(|event| changes_files(&event.op));
+            follows_change |= save.iter().any(|event| changes_files(&event.op));
             if are_given || is_known(line) || (follows_change && has_only_new_keys) {
                 lines.acknowledgements.push(index);
             } else if follows_change {

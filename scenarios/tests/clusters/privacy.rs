@@ -45,10 +45,7 @@ fn a_listed_secret_is_masked_without_a_mount() {
             "a.toml",
             &format!("version = 1\nsecrets = {secrets}\n{node}\n"),
         );
-        let output = shell.sh(
-            "afterimage cluster a.toml --seeds 1 --no-shrink 2>&1; true",
-            0,
-        );
+        let output = shell.sh("afterimage cluster a.toml --seeds 1 --no-shrink", 3);
         assert!(output.contains(shown), "{output}");
     }
 }

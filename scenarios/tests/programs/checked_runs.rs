@@ -68,6 +68,10 @@ fn the_check_gets_a_line_that_begins_with_a_new_key() {
         test(&saving(">>"), CHECK, 1);
         test(&saving(">"), CHECK, 0);
     }
+    // Only the second line of one save shows the leftover's harm.
+    let keys = "a=$(date +%N | tr 0-9 a-j); b=z$a";
+    let save = "echo $a > $a; echo $b >> t; sync $a t; mv t $b; sync .; echo $a; echo $b";
+    test(&checked(check, &format!("{keys}; {save}")), CHECK, 1);
 }
 
 #[test]
@@ -105,7 +109,10 @@ fn a_loss_after_any_kill_is_no_pass() {
             &format!("{start}; {save}; echo 1 > index; sync index; {end}"),
         )
     };
-    let (mark, save) = (": > clean; sync .", "echo id0 > id0; sync id0 .; echo id0");
+    let (mark, save) = (
+        ": > clean; sync .",
+        "echo $key-2 > $key-2; sync $key-2 .; echo $key-2",
+    );
     let (text, _) = test(&recovering("rm -f id*", mark), CHECK, 1);
     assert_has(&text, &["in the run after a crash, "]);
     // No kill has the lines of the clean exit and other files, so nothing proves a loss.
