@@ -337,8 +337,7 @@ fn a_story_of_a_repair_shows_the_fault_and_blames_nothing_else() {
 fn a_story_is_about_the_entry_that_the_checker_names() {
     let mut stories = 0;
     for seed in 100..=170 {
-        let plan = plan_of_seed(STORE, seed, false).expect("a known scenario");
-        let report = run_traced(&plan, "accept-torn-record");
+        let report = run_traced(&with_default_node(STORE, seed), "accept-torn-record");
         let detail = report.violation.as_ref().map(|found| &found.detail);
         let Some(detail) = detail.filter(|detail| detail.contains(" came back: ")) else {
             continue;
@@ -442,8 +441,14 @@ fn text_of(report: RunReport) -> String {
 }
 
 fn story_of(bug: &str, scenario: &str, seed: u64) -> Story {
-    let plan = plan_of_seed(scenario, seed, false).expect("a known scenario");
-    story_in(&run_traced(&plan, bug))
+    story_in(&run_traced(&with_default_node(scenario, seed), bug))
+}
+
+/// The seed's plan, without its settings of the node and its host.
+fn with_default_node(scenario: &str, seed: u64) -> Plan {
+    let mut plan = plan_of_seed(scenario, seed, false).expect("a known scenario");
+    plan.node = Default::default();
+    plan
 }
 
 fn run_traced(plan: &Plan, bug: &str) -> RunReport {

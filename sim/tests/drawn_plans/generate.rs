@@ -260,10 +260,11 @@ fn unknown_scenarios_are_named() {
 #[test]
 fn the_plan_of_seed_42() {
     insta::assert_snapshot!(drawn("raft-3", 42).to_string(), @r"
-    plan 1
+    plan 3
     scenario raft-3
     seed 0x2a
     cluster election_ticks=10 heartbeat_ticks=2 segment_bytes=16384 chunk_bytes=2048 cache_bytes=512 inflight_max=16 snapshot_every=99 duration_ms=23835
+    node lends_reads
     net latency_us=780..1780 duplicate=16/1000 reorder_us_max=400000
     disk op_us=38..166 sync_us=592..9592 stall_us_max=20000 direct
     workload clients=1 readers=2 keys=1 value_bytes_max=16 reads=5/10 think_ms_max=50

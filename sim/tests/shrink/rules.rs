@@ -21,8 +21,11 @@ fn broken_if(fails: bool) -> Verdict {
     if fails { BROKEN } else { Verdict::Pass }
 }
 
+/// Without settings of the node, which shrinking leaves alone.
 fn drawn(scenario: &str, seed: u64) -> Plan {
-    afterimage_engine_sim::generate::plan_of_seed(scenario, seed, false).unwrap()
+    let mut plan = afterimage_engine_sim::generate::plan_of_seed(scenario, seed, false).unwrap();
+    plan.node = Default::default();
+    plan
 }
 
 /// Whether the plan has the steps with these ids.

@@ -21,7 +21,11 @@ fn run(plan: &Plan, mutant: &'static MutantInfo) -> RunReport {
 /// The run of the first seed that fails with this bug.
 fn first_failure(mutant: &'static MutantInfo) -> RunReport {
     (1..200)
-        .map(|seed| run(&plan_of_seed("store", seed, false).unwrap(), mutant))
+        .map(|seed| {
+            let mut plan = plan_of_seed("store", seed, false).unwrap();
+            plan.node = Default::default();
+            run(&plan, mutant)
+        })
         .find(|report| matches!(report.verdict, Verdict::Fail(_)))
         .unwrap_or_else(|| panic!("{} is not found", mutant.name))
 }
