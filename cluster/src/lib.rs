@@ -8,6 +8,8 @@
 // The stages of a run. Each imports only those above it.
 mod model;
 
+mod gap_totals;
+
 mod known;
 
 mod file;
@@ -36,6 +38,7 @@ mod subject;
 pub use compose::{ComposeOptions, Converted, convert_compose};
 pub use explain::telling_time;
 pub use file::ClusterFile;
+pub use gap_totals::{CountedGap, Gaps};
 pub use known::{KnownText, Ruling, Signature, Triage, kind_of, signature_groups, triage};
 pub use model::{
     CoreFile, Fault, Focus, Gap, GapClass, GapKind, GapState, Halt, Harm, ImageOptions, NodeFiles,

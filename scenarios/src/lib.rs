@@ -15,7 +15,6 @@ mod earlier_reports;
 mod error;
 mod explore;
 mod files;
-mod gaps;
 mod interrupt;
 mod json;
 mod junit;

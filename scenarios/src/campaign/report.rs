@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use afterimage_cluster::{GapClass, ProgramOutcome};
+use afterimage_cluster::{GapClass, Gaps, ProgramOutcome};
 use afterimage_disk::diagnostic::safe_line;
 use afterimage_disk::numbers::{grouped, plural};
 use afterimage_disk::shard::Shard;
@@ -21,7 +21,6 @@ use super::labels::{Name, Reached, Unreached};
 use super::outside::OutsideRun;
 use super::turns::Shares;
 use super::{SeedRun, excess};
-use crate::gaps::{self, Gaps};
 use crate::json::{self, Number};
 use crate::status::Status;
 
@@ -452,7 +451,7 @@ impl CampaignReport {
         let classified = self
             .remarks()
             .chain(blind.map(|text| (GapClass::Blind, text)));
-        rows.extend(classified.map(|(class, text)| (gaps::row_name(class), text)));
+        rows.extend(classified.map(|(class, text)| (class.row_name(), text)));
         rows
     }
 

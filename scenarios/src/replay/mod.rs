@@ -10,7 +10,7 @@ mod perfetto;
 use std::io::Write;
 use std::path::Path;
 
-use afterimage_cluster::{Halt, ProgramFinding, ProgramOutcome};
+use afterimage_cluster::{Gaps, Halt, ProgramFinding, ProgramOutcome};
 use afterimage_disk::diagnostic::safe_line;
 use afterimage_disk::numbers::{grouped, plural, seconds};
 use afterimage_sim::execute::{Runner, note_failure};
@@ -31,7 +31,6 @@ use crate::clock::Stopwatch;
 use crate::cluster::stored::placed;
 use crate::error::Error;
 use crate::files::{self, DEFAULT_DIR};
-use crate::gaps::Gaps;
 use crate::json::{self, hex};
 use crate::out::style::{GREEN, RED, YELLOW, styled};
 use crate::out::{Out, Sink, delivered, note, packed, sinks};

@@ -5,6 +5,7 @@ use std::io::Write;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
+use afterimage_cluster::Gaps;
 use afterimage_disk::numbers::plural;
 use afterimage_sim::execute::{note_failure, pool};
 use afterimage_sim::mutants::MutantInfo;
@@ -19,7 +20,6 @@ use crate::cli::{self, RegressArgs};
 use crate::clock::Stopwatch;
 use crate::cluster::stored::Images;
 use crate::error::Error;
-use crate::gaps::Gaps;
 use crate::interrupt::{self, Interruption};
 use crate::junit::{self, Junit};
 use crate::out::progress::Progress;

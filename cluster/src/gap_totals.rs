@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_cluster::{Gap, GapClass, GapKind, GapState, ProgramOutcome};
 use afterimage_disk::diagnostic::safe_line;
 use afterimage_disk::numbers::plural;
 use afterimage_sim::report::RunReport;
 use afterimage_sim::verdict::Verdict;
 use serde::{Deserialize, Serialize};
+
+use crate::model::{Gap, GapClass, GapKind, GapState, ProgramOutcome};
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(from = "Vec<CountedGap>", into = "Vec<CountedGap>")]
@@ -116,7 +117,7 @@ impl Gaps {
     pub fn rows_of_replay(&self) -> impl Iterator<Item = String> {
         let row = |gap: CountedGap| match &gap.excused {
             Some(reason) => format!("{:<9} {}: {reason}", "excused", gap.describe()),
-            None => format!("{:<9} {}", row_name(gap.class), gap.describe()),
+            None => format!("{:<9} {}", gap.class.row_name(), gap.describe()),
         };
         self.open().map(row)
     }
@@ -145,12 +146,14 @@ impl CountedGap {
     }
 }
 
-pub fn row_name(class: GapClass) -> &'static str {
-    match class {
-        GapClass::Blind => "blind",
-        GapClass::Sampled => "sampled",
-        GapClass::Fact => "note",
-        GapClass::Tested => "tested",
+impl GapClass {
+    pub fn row_name(self) -> &'static str {
+        match self {
+            GapClass::Blind => "blind",
+            GapClass::Sampled => "sampled",
+            GapClass::Fact => "note",
+            GapClass::Tested => "tested",
+        }
     }
 }
 
