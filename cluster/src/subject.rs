@@ -167,7 +167,7 @@ impl Subject for Programs {
     }
 
     fn explain(&self, runner: &Runner, failed: &RunReport) -> Option<Account> {
-        let syncing = &|site| self.rerun(runner, |settings| settings.synced_site = Some(site));
+        let syncing = &|place| self.rerun(runner, |settings| settings.synced_place = Some(place));
         let reruns = Reruns { runner, syncing };
         explain::account(failed, (!self.settings.skips_cause).then_some(&reruns))
     }

@@ -1,44 +1,78 @@
 //! Finds the stack of each call that changes the disk, with the recorder's unwinder.
 
+mod pool;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use afterimage_disk::recording::Frame;
 use afterimage_recorder::source::Sampler;
 
-use crate::interface::Container;
+use self::pool::PoolJobs;
+use crate::interface::{Container, Site};
 use crate::tracee::Tracee;
 
-/// A *site* is the hash of a stack, and is the same in each run of a program.
+/// A thread, and the ID under which it knows itself.
+#[derive(Clone, Copy)]
+pub struct Caller {
+    pub tracee: Tracee,
+    pub id: u64,
+}
+
 pub struct CallSites {
     sampler: Sampler,
+    pub pool: PoolJobs,
     /// The number and the site of the latest operation that has one.
-    pub latest: Option<(u64, u64)>,
+    pub latest: Option<(u64, Site)>,
+    /// The [`Site::requester`] of the latest sync.
+    pub sync_requester: Option<u64>,
 }
 
 impl CallSites {
     pub fn new(data_dir: &Path) -> Self {
         CallSites {
             sampler: Sampler::new(data_dir),
+            pool: PoolJobs::default(),
             latest: None,
+            sync_requester: None,
         }
     }
 
-    /// The binaries of later calls are those of this container, or else the host's.
+    /// A program starts. The binaries of later calls are those of this container, or else the host's.
     pub fn look_in(&mut self, container: Option<&Container>) {
         let paths = container.map(Container::host_paths);
         self.sampler.translate_paths(paths.unwrap_or_default());
+        self.pool = PoolJobs::default();
     }
 
-    /// The thread, whose own ID is `id`, is stopped in the call that makes the operation with this number.
-    pub fn note(&mut self, thread: Tracee, id: u64, operation: u64) {
-        let stack = self
-            .sampler
-            .sample_in_namespace(thread.0.cast_unsigned(), id as u32);
-        self.latest = stack.map(|stack| (operation, self.sampler.site(stack)));
+    fn stack_hash(&self, caller: Caller) -> Option<u64> {
+        let (tracee, id) = (caller.tracee.0.cast_unsigned(), caller.id as u32);
+        Some(
+            self.sampler
+                .site(self.sampler.sample_in_namespace(tracee, id)?),
+        )
     }
 
-    /// By site. This reads the binaries' debug information, which is slow.
+    /// The caller is stopped in the call that makes the operation with this number.
+    pub fn note(&mut self, caller: Caller, operation: u64) {
+        let requester = self.pool.work(caller.id);
+        let site = self.stack_hash(caller).map(|own| Site { own, requester });
+        self.latest = site.map(|site| (operation, site));
+    }
+
+    /// A sync of the caller begins or ends. It takes effect at one of those times.
+    pub fn note_sync(&mut self, caller: Caller) {
+        self.sync_requester = self.pool.work(caller.id);
+    }
+
+    /// The caller is stopped in the call that starts or wakes the thread `helper`.
+    pub fn note_hand_off(&mut self, caller: Caller, helper: u64) {
+        if let Some(requester) = self.stack_hash(caller) {
+            self.pool.offer(helper, requester);
+        }
+    }
+
+    /// By their hashes. This reads the binaries' debug information, which is slow.
     pub fn stacks(&self) -> BTreeMap<u64, Vec<Frame>> {
         let sites = (0..).map(|stack| self.sampler.site(stack));
         let stacks = self.sampler.frames().into_iter().zip(sites);

@@ -172,6 +172,14 @@ pub struct Core {
     pub end: Option<ExitStatus>,
 }
 
+/// Where a program has made an operation of the disk, as hashes of stacks. They are the same in each run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Site {
+    pub own: u64,
+    /// The call that has started or woken a thread for this work, if the thread may be of tokio's pool.
+    pub requester: Option<u64>,
+}
+
 /// Why a machine can't go on. None of these is a verdict on the program.
 #[derive(Debug, thiserror::Error)]
 pub enum GuestError {

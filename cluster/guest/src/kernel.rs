@@ -8,6 +8,7 @@ mod lifecycle;
 mod preemption;
 mod proc_files;
 mod resume;
+mod sites;
 mod stalls;
 mod turns;
 

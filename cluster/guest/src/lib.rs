@@ -23,7 +23,7 @@ mod vdso;
 
 pub use interface::{
     ASSERTIONS_PATH, Conditions, Container, Core, Event, GuestError, Layer, LayerEntry,
-    LayerLosses, Program, Setup, Stream,
+    LayerLosses, Program, Setup, Site, Stream,
 };
 pub use machine::Machine;
 pub use objects::{Packet, PacketKind};

@@ -12,7 +12,9 @@ use crate::boot::Boot;
 use crate::call_sites::CallSites;
 use crate::data_dir::FileAttributes;
 use crate::harshness::Harshness;
-use crate::interface::{Conditions, Core, Event, GuestError, LayerLosses, Program, Setup, Stream};
+use crate::interface::{
+    Conditions, Core, Event, GuestError, LayerLosses, Program, Setup, Site, Stream,
+};
 use crate::kernel::{Cores, Kernel, System, Turns};
 use crate::memory::SECOND_NS;
 use crate::objects::{Objects, Packet};
@@ -211,7 +213,7 @@ impl Machine {
     ) -> Result<Vec<Event>, GuestError> {
         self.set_wall_clock(conditions.clock_ahead_ms);
         if let Some(sites) = &mut self.hardware.sites {
-            sites.latest = None;
+            (sites.latest, sites.sync_requester) = (None, None);
         }
         let now_ns = self.advance(now_us);
         self.hardware.objects.advance(now_ns);
@@ -406,14 +408,19 @@ impl Machine {
         self.hardware.sites = Some(CallSites::new(self.data_dir()));
     }
 
-    /// A hash of the stack of the call that has made this operation of the disk, in the latest `run`.
+    /// The site of the call that has made this operation of the disk, in the latest `run`.
     /// A store into a map and a request of AIO have none.
-    pub fn site_of(&self, operation: u64) -> Option<u64> {
+    pub fn site_of(&self, operation: u64) -> Option<Site> {
         let (number, site) = self.hardware.sites.as_ref()?.latest?;
         (number == operation).then_some(site)
     }
 
-    /// The frames of each site.
+    /// The [`Site::requester`] of the sync in the latest `run`.
+    pub fn sync_requester(&self) -> Option<u64> {
+        self.hardware.sites.as_ref()?.sync_requester
+    }
+
+    /// The frames of each stack, by its hash.
     pub fn stacks(&self) -> BTreeMap<u64, Vec<Frame>> {
         let sites = self.hardware.sites.as_ref();
         sites.map(CallSites::stacks).unwrap_or_default()

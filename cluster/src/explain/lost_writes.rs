@@ -17,7 +17,7 @@ use afterimage_sim::verdict::Verdict;
 use afterimage_sim::walkthrough::{Story, Tone};
 
 use super::whole_trace::WholeTrace;
-use crate::model::UnsyncedCall;
+use crate::model::{CallPlace, UnsyncedCall};
 
 /// Each suspect costs a run.
 const SUSPECTS_MAX: usize = 3;
@@ -28,8 +28,8 @@ const UNTESTED: &str =
 /// Runs the failed plan again.
 pub struct Reruns<'a> {
     pub runner: &'a Runner,
-    /// Gives the runner that adds a sync after each operation of a site.
-    pub syncing: &'a dyn Fn(u64) -> Runner,
+    /// Gives the runner that adds a sync after each operation of a place.
+    pub syncing: &'a dyn Fn(CallPlace) -> Runner,
 }
 
 /// Names the losses of the power cuts as the cause, if the failure goes away without them. Returns
@@ -60,7 +60,12 @@ pub(super) fn blame(
     let is_torn = cuts.iter().any(|(_, cut)| cut.kept > 0)
         && runner.run(&plan.with_nothing_kept()).verdict == Verdict::Pass;
     let lacks_sync = |(call, _): &(&UnsyncedCall, _)| {
-        passes(&syncing(call.site), plan, runner.options(), 0..timings)
+        passes(
+            &syncing(call.place.clone()),
+            plan,
+            runner.options(),
+            0..timings,
+        )
     };
     // If only a partial loss does harm, the mistake may be in the recovery.
     let suspects = suspects(trace, &cuts).into_iter().filter(|_| !is_torn);
@@ -98,7 +103,7 @@ fn passes(runner: &Runner, plan: &Plan, options: RunOptions, mut timings: Range<
     })
 }
 
-/// The calls whose effect one of these cuts has lost, each with its place in the program. Each site
+/// The calls whose effect one of these cuts has lost, each with its place in the program. Each place
 /// comes once, and the latest comes first.
 fn suspects<'a>(
     trace: &'a WholeTrace,
@@ -112,8 +117,8 @@ fn suspects<'a>(
     };
     let mut calls = Vec::from_iter(trace.programs.unsynced.iter().filter(is_lost));
     calls.sort_by_key(|call| Reverse(call.time_us));
-    let mut sites = BTreeSet::new();
-    calls.retain(|call| sites.insert(call.site));
+    let mut places = BTreeSet::new();
+    calls.retain(|call| places.insert(&call.place));
     let with_place = |call: &'a UnsyncedCall| Some((call, user_frame(&call.stack)?));
     calls.into_iter().filter_map(with_place).collect()
 }
@@ -124,8 +129,11 @@ fn missing_sync(call: &UnsyncedCall, frame: &Frame) -> String {
         Some(SyncTarget::Dir(_)) => "directory",
         _ => "file",
     };
+    let later = (call.later_sync.as_ref()).map_or(String::new(), |sync| {
+        format!(" As it is, `{}` syncs it only later.", sync.place)
+    });
     safe_line(&format!(
-        "Unsynced writes were lost: the plan passes if the {target} is synced after each {} that `{}` makes with this stack.",
+        "Unsynced writes were lost: the plan passes if the {target} is synced after each {} that `{}` makes with this stack.{later}",
         call.op.kind, frame.place
     ))
 }

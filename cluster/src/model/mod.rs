@@ -31,5 +31,5 @@ pub(crate) use self::settings::{REGISTRY, image_key};
 pub(crate) use self::text::excerpt;
 pub use self::text::millis;
 pub(crate) use self::trace::{
-    Conflict, LineKind, LogFocus, ProgramLine, ProgramTrace, UnsyncedCall,
+    CallPlace, Conflict, LineKind, LogFocus, ProgramLine, ProgramTrace, UnsyncedCall,
 };

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use afterimage_sim::verdict::{Invariant, RuleId};
 
-use super::Halt;
+use super::{CallPlace, Halt};
 
 #[derive(Debug, Clone, Default)]
 pub struct RunSettings {
     pub halt: Halt,
-    /// A sync follows each operation of this site.
-    pub synced_site: Option<u64>,
+    /// A sync follows each operation of this place.
+    pub synced_place: Option<CallPlace>,
     /// A run without faults has shown that no mistake of a client explains the failure.
     pub is_failure_confirmed: bool,
     /// The explanation of a failure may take no further runs.

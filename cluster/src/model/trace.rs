@@ -1,7 +1,7 @@
 //! What a trace of real programs has besides records: their logs, their history, and the packets of
 //! clients. A story numbers these lines after all events, and the document merges the two by time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use afterimage_disk::disk::{OpRecord, VERB};
@@ -93,6 +93,16 @@ pub(crate) enum LogFocus {
     LastSuccess { time_us: u64 },
 }
 
+/// The operations that one place in a program makes. Each number is the hash of a stack.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CallPlace {
+    pub own: u64,
+    /// If `own` is of tokio's pool, the place is one line that gives it work, and these are all other stacks of the
+    /// failed run. The line's own stacks can't be listed: with another timing, it starts a thread instead of
+    /// waking one.
+    pub other_requesters: Option<BTreeSet<u64>>,
+}
+
 /// The last operation of one site on a file or a directory that no sync had followed at a power cut.
 #[derive(Debug, Clone)]
 pub(crate) struct UnsyncedCall {
@@ -100,9 +110,11 @@ pub(crate) struct UnsyncedCall {
     pub time_us: u64,
     pub cut_us: u64,
     pub op: OpRecord,
-    pub site: u64,
-    /// The innermost frame comes first.
+    pub place: CallPlace,
+    /// The innermost frame comes first. For the work of a pool, it is the stack that has asked for it.
     pub stack: Vec<Frame>,
+    /// The line that has synced other operations of this place. It is known only for the work of a pool.
+    pub later_sync: Option<Frame>,
 }
 
 #[derive(Debug, Clone, Default)]

@@ -297,6 +297,8 @@ impl Kernel<'_> {
         let handled = self.handle(call);
         if self.system.has_used_disk {
             self.note_work();
+        } else if let (SYS_write, Ok(_)) | (_, Ok(State::Waits(_))) = (call.number, &handled) {
+            self.note_end_of_job();
         }
         // Another thread could change what the decision to let the call through rests on.
         let is_real = matches!(handled, Ok(State::Continues));

@@ -273,6 +273,7 @@ impl Kernel<'_> {
         if has(libc::CLONE_THREAD) {
             self.system
                 .add_thread(child, parent, exit_futex, self.hardware)?;
+            self.note_hand_off(self.system.threads.len() - 1);
             return Ok(child);
         }
         self.system

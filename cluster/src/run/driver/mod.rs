@@ -150,7 +150,7 @@ impl ProgramRun {
             gaps: machines.gaps.clone(),
             oldest_losses: Vec::new(),
             sites: Sites::new(
-                settings.synced_site,
+                settings.synced_place.clone(),
                 world.recorder.has_walkthrough(),
                 &mut guests,
             ),

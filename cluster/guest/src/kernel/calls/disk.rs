@@ -23,11 +23,7 @@ impl Kernel<'_> {
             self.thread().due_ns = end_ns;
         }
         let written = self.write_back_small_maps();
-        if let Some(sites) = self.hardware.sites.as_mut().filter(|_| !is_sync) {
-            let thread = &self.system.threads[self.system.current];
-            let operation = self.system.data.disk.next_op_number();
-            sites.note(thread.tracee, thread.id, operation);
-        }
+        self.note_site(is_sync);
         self.disk_result(written)
     }
 

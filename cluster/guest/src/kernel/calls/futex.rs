@@ -63,7 +63,11 @@ impl Kernel<'_> {
                 )
             }
             FUTEX_WAKE | FUTEX_WAKE_BITSET => {
-                Ok(State::Returns(self.wake_futex(key, bits, value.max(1))))
+                let woken = self.wake_futex(key, bits, value.max(1));
+                if let [only] = woken[..] {
+                    self.note_wake_up(only);
+                }
+                Ok(State::Returns(woken.len() as i64))
             }
             FUTEX_CMP_REQUEUE if self.memory().get::<u32>(address)? != third => {
                 Err(Errno::AGAIN.into())
@@ -79,7 +83,7 @@ impl Kernel<'_> {
                         since_ns,
                     });
                 }
-                Ok(State::Returns(woken + moved.len() as i64))
+                Ok(State::Returns((woken.len() + moved.len()) as i64))
             }
             _ => self.refuse(&format!("futex operation {operation}"), Errno::NOSYS),
         }
@@ -101,12 +105,13 @@ impl Kernel<'_> {
         }
     }
 
-    pub(super) fn wake_futex(&mut self, key: FutexKey, bits: u32, count_max: u32) -> i64 {
+    /// Returns the indexes of the threads that it has woken.
+    pub(super) fn wake_futex(&mut self, key: FutexKey, bits: u32, count_max: u32) -> Vec<usize> {
         let waiters = self.futex_waiters(key, bits, count_max);
         for index in &waiters {
             self.system.threads[*index].wake(State::Returns(0));
         }
-        waiters.len() as i64
+        waiters
     }
 
     fn strikes(&mut self, every: u64) -> bool {

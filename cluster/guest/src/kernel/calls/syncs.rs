@@ -46,6 +46,7 @@ impl Kernel<'_> {
     /// Otherwise the call is looked at again when the sync ends.
     pub(super) fn is_sync_due(&mut self) -> Handled<bool> {
         if self.thread().deadline_ns.is_some() {
+            self.note_site(/* is_sync */ true);
             return Ok(true);
         }
         self.begin_operation(true)?;
