@@ -37,11 +37,11 @@ mod subject;
 
 pub use compose::{ComposeOptions, Converted, convert_compose};
 pub use explain::telling_time;
-pub use file::ClusterFile;
+pub use file::{ClusterFile, DEFAULT_DATA_DIR, NODES_MAX};
 pub use gap_totals::{CountedGap, Gaps};
 pub use known::{KnownText, Ruling, Signature, Triage, kind_of, signature_groups, triage};
 pub use model::{
-    CoreFile, Fault, Focus, Gap, GapClass, GapKind, GapState, Halt, Harm, ImageOptions, NodeFiles,
-    ProgramFacts, ProgramFinding, ProgramOutcome, Start, TellingTime, millis,
+    CoreFile, Fault, Focus, Gap, GapClass, GapKind, GapState, GuestRole, Halt, Harm, ImageOptions,
+    NodeFiles, ProgramFacts, ProgramFinding, ProgramOutcome, Start, TellingTime, millis,
 };
 pub use subject::{Cluster, Programs};

@@ -23,6 +23,7 @@ pub use self::chance::{FALSE_ALARM_MAX, ShareLimit};
 pub use self::outcome::{Campaigned, Failure};
 use self::outcome::{REPLAY, replay_command};
 use self::progress::Progress;
+pub use self::report_file::write_report;
 pub use self::seeds::Source;
 use crate::check::available::CHECKED;
 use crate::disk::Profile;
@@ -487,8 +488,12 @@ impl Campaign {
             ));
         });
         let explained = runner.explain_again(&shrunk.report, replay_command(Some(run.seed)));
-        let report_file = report_file::write(self, &explained);
+        let report_file = self.write_report(&explained);
         Failure::explained(explained, report_file)
+    }
+
+    fn write_report(&self, run: &Explained) -> Result<PathBuf, String> {
+        write_report(self.report_dir.as_deref(), self.mutant.as_deref(), run)
     }
 
     /// The result of a single run. Prints its whole trace and its idle steps to standard output.
@@ -506,7 +511,7 @@ impl Campaign {
         campaigned.count(report);
         campaigned.failure = match report.verdict {
             Verdict::Fail(_) => {
-                let report_file = report_file::write(self, &explained);
+                let report_file = self.write_report(&explained);
                 Some(Failure::explained(explained, report_file))
             }
             _ if let Some(refusal) = &report.refusal => Some(Failure::vacuous(

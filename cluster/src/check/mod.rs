@@ -11,6 +11,7 @@ pub(crate) mod history;
 pub(crate) mod majority;
 pub(crate) mod nodes;
 pub(crate) mod own_work;
+pub(crate) mod panics;
 pub(crate) mod service;
 pub(crate) mod survivors;
 pub(crate) mod wrong_read;

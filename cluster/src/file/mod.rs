@@ -22,6 +22,7 @@ use toml::Spanned;
 pub use self::description::{ClusterFile, Host, ImageUse, MachineCommand};
 pub use self::host_files::search_path;
 pub use self::placeholders::{fill_data_of_image, find as find_placeholder};
+pub use self::program::DEFAULT_DATA_DIR;
 use self::program::{FileContext, OneOrMore, Placed, RawProgram};
 use self::runbook::{RawAction, RunbookReader};
 pub use self::variables::{VariableSources, VariableValues, replace_addresses, split_words};
@@ -223,6 +224,7 @@ fn read(text: &str, variables: &VariableValues) -> Result<ClusterFile, Mistake> 
         cuts_only_minority: minority.is_some(),
         episodes: raw.episodes.as_ref().map_or(Ok(EPISODES), episodes)?,
         known: raw.known.clone(),
+        fails_on_panic: false,
         exempt_nodes,
         unasked_nodes,
         servers: nodes.len() as u32,

@@ -15,7 +15,7 @@ use super::placeholders::{self, Placeholders};
 use super::{ImageUse, MachineCommand, Mistake, VariableValues, mistake, split_words};
 use crate::model::GuestRole;
 
-const DEFAULT_DATA_DIR: &str = "/data";
+pub const DEFAULT_DATA_DIR: &str = "/data";
 
 #[derive(Deserialize, Clone)]
 #[serde(

@@ -36,6 +36,7 @@ fn described(nodes: u8, faults: &[Fault]) -> ClusterFile {
         available_within_ms: None,
         unasked_nodes: Vec::new(),
         known: Vec::new(),
+        fails_on_panic: false,
         commands: Vec::new(),
         runbook_commands: Vec::new(),
         notes: Vec::new(),

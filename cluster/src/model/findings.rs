@@ -1,7 +1,7 @@
 //! What the checkers have found in one run. An exemption marks a finding, and never drops it.
 
 use afterimage_sim::report::Finding;
-use afterimage_sim::verdict::RuleId;
+use afterimage_sim::verdict::{Invariant, RuleId};
 
 use super::{GuestRole, Headline};
 
@@ -37,6 +37,7 @@ impl ProgramFinding {
             RuleId::ServesAgain => Headline::NoService,
             RuleId::MajorityWrites => Headline::NoWrites,
             RuleId::Own(_) => Headline::Assertion,
+            rule if rule == Invariant::NoPanic.into() => Headline::Panic,
             // The check of the history knows more.
             _ => Headline::Contradiction,
         };

@@ -34,6 +34,7 @@ pub enum Headline {
     NoWrites,
     NodeEnds,
     NoRestart,
+    Panic,
 }
 
 impl Headline {
@@ -59,6 +60,7 @@ impl Headline {
             Self::NoWrites => "A healthy majority takes no writes",
             Self::NodeEnds => "A node crashes or exits",
             Self::NoRestart => "A node does not start again",
+            Self::Panic => "A program panics",
         }
     }
 
@@ -79,7 +81,7 @@ impl Headline {
             | Self::EntrySkipped
             | Self::Anomaly
             | Self::Assertion => Harm::Data,
-            Self::NoService | Self::NoWrites | Self::NodeEnds => Harm::Outage,
+            Self::NoService | Self::NoWrites | Self::NodeEnds | Self::Panic => Harm::Outage,
             Self::NoRestart => Harm::FailedStart,
         }
     }

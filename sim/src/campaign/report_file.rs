@@ -3,23 +3,26 @@
 use std::env;
 use std::path::{Path, PathBuf};
 
-use super::Campaign;
 use super::outcome::test_name;
 use crate::explain::Explained;
 use crate::model::user_files::atomic::write_new;
 
-/// Returns the file's path, or why it could not be written.
-pub(super) fn write(campaign: &Campaign, run: &Explained) -> Result<PathBuf, String> {
+/// Returns the file's path, or why it could not be written. Without a `dir`, it is in Cargo's target directory.
+pub fn write_report(
+    dir: Option<&Path>,
+    mutant: Option<&str>,
+    run: &Explained,
+) -> Result<PathBuf, String> {
     let plan = &run.report.resolved;
     // Tests run side by side, and several may fail with the same seed.
     let (test, seed) = (test_name(), plan.seed.to_string());
-    let mutant = campaign.mutant.as_deref().unwrap_or_default();
+    let mutant = mutant.unwrap_or_default();
     let mut parts = vec![test.as_str(), &plan.scenario, &seed, mutant];
     parts.retain(|part| !part.is_empty());
     let is_unsafe = |c: char| !c.is_alphanumeric() && c != '_';
     let name = parts.join("-").replace("::", "-").replace(is_unsafe, "-");
 
-    let dir = campaign.report_dir.clone().unwrap_or_else(default_dir);
+    let dir = dir.map_or_else(default_dir, Path::to_owned);
     let path = dir.join(name + ".html");
     write_new(&path, run.html(&run.document()).as_bytes(), |_, _| Ok(()))
         .map_err(|error| format!("cannot write {}: {error}", path.display()))

@@ -53,6 +53,7 @@ use super::test_commands::TestCommand;
 use super::workload::Workload;
 use crate::check::assertions::Assertions;
 use crate::check::majority::MajorityWrites;
+use crate::check::panics::Panic;
 use crate::file::ClusterFile;
 use crate::model::{
     GuestRole, LineKind, OldestLoss, ProgramLine, ProgramTrace, RunGaps, RunSettings,
@@ -92,6 +93,7 @@ pub(super) struct ProgramRun {
     workload: Workload,
     assertions: Assertions,
     majority: Option<MajorityWrites>,
+    panic: Option<Panic>,
     findings: Findings,
     /// Those of the cluster file, and those that events have opened. The report adds the rest.
     gaps: RunGaps,
@@ -146,6 +148,7 @@ impl ProgramRun {
             assertions: Assertions::expecting(commands.iter().map(TestCommand::rule_name)),
             majority: (cluster.available_within_ms)
                 .map(|ms| MajorityWrites::new(ms, unasked.into_iter().collect())),
+            panic: None,
             findings: Findings::default(),
             gaps: machines.gaps.clone(),
             oldest_losses: Vec::new(),
@@ -207,6 +210,7 @@ impl ProgramRun {
         self.review_test_commands();
         self.review_early_end();
         self.review_stage();
+        self.report_panic();
     }
 
     /// The step at this place in the plan has taken effect on the node, some time after it began.

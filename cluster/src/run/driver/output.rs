@@ -9,6 +9,7 @@ use afterimage_sim::plan::Milestone;
 use super::ProgramRun;
 use crate::check::assertions::Heard;
 use crate::check::exits::{name_of_mistake, reported_crash};
+use crate::check::panics::Panic;
 use crate::model::{GapKind, GuestRole, excerpt};
 
 const LINE_CHARS_MAX: usize = 600;
@@ -70,6 +71,7 @@ impl ProgramRun {
                 let crash = reported_crash(&line);
                 self.guests[id].log.push(line.clone());
                 self.check_for_corruption(id, &line);
+                self.check_for_panic(id, &line);
                 if let Some((signal, name)) = crash {
                     self.process_crashed(id, signal, &format!("{name}, by its log"));
                 }
@@ -96,6 +98,24 @@ impl ProgramRun {
                 self.trace_log(id, "call", || excerpt(&call, LINE_CHARS_MAX));
             }
             (Event::Exited(status), _) => self.guest_exited(id, status),
+        }
+    }
+
+    fn check_for_panic(&mut self, id: NodeId, line: &str) {
+        if let Some(panic) = &mut self.panic {
+            if panic.machine == id && panic.follow(line) {
+                self.report_panic();
+            }
+        } else if self.cluster.fails_on_panic {
+            self.panic = Panic::begun_by(line, id, self.guests[id].role);
+        }
+    }
+
+    /// Ends the run if a program has panicked, even if a fault has cut its message short.
+    pub(super) fn report_panic(&mut self) {
+        if let Some(panic) = self.panic.take() {
+            let machine = panic.machine;
+            self.violate_quoting(panic.into_violation(), &[machine]);
         }
     }
 

@@ -22,6 +22,7 @@ impl ProgramRun {
     pub fn report(mut self, focus: Option<&Focus>) -> (RunReport, ProgramFacts) {
         let cores = write_cores(&self.guests);
         let files = self.stop_guests();
+        self.report_panic();
         let gaps = self.final_gaps();
         let is_calm = self.is_calm();
         let mut findings = self.findings.take_all(

@@ -1,13 +1,13 @@
 //! The kinds of faults that all generators choose from, with the names that plans, cluster files and
 //! `test --faults` accept.
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 /// A row has the variant, its name, its step, its place in `FAULT_NAMES`, and what it does.
 macro_rules! faults {
     ($($(#[$meta:meta])* $kind:ident: $name:literal, $step:literal, $place:literal, $about:literal;)*) => {
         /// A kind of fault. A [`Campaign`](crate::Campaign) can inject those of [`Fault::DEFAULT`].
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         #[non_exhaustive]
         pub enum Fault {
             $($(#[$meta])* #[serde(rename = $name)] $kind,)*
