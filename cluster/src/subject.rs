@@ -1,5 +1,6 @@
 //! A cluster of real programs as the subject of the simulator's runner.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -53,20 +54,50 @@ impl Cluster {
         images: &ImageOptions,
     ) -> Result<Self, String> {
         file.mask_secret_files(&dir);
+        let source = ClusterSource {
+            path: path.to_owned(),
+            text,
+            hashes: file.hashes(&dir),
+            dir,
+        };
+        Cluster::find(name, source, file, images)
+    }
+
+    /// The cluster that a `#[test]` has described as `text`. A panic of any of its programs is a failure.
+    ///
+    /// Its programs are not hashed: that takes seconds in a debug build, and its plans are meant for later builds.
+    pub fn of_test(name: &str, text: String, dir: PathBuf) -> Result<Self, String> {
+        let file = ClusterFile {
+            fails_on_panic: true,
+            ..ClusterFile::parse(&text)?
+        };
+        let source = ClusterSource {
+            path: name.into(),
+            text,
+            hashes: BTreeMap::new(),
+            dir,
+        };
+        let images = ImageOptions {
+            pinned: BTreeMap::new(),
+            note: |line| println!("{line}"),
+        };
+        Cluster::find(name, source, file, &images)
+    }
+
+    fn find(
+        name: &str,
+        mut source: ClusterSource,
+        file: ClusterFile,
+        images: &ImageOptions,
+    ) -> Result<Self, String> {
         let file = Arc::new(file);
         let machines =
-            Machines::find(&file, &dir, images).map_err(|why| file.variables.mask(&why))?;
-        let mut hashes = file.hashes(&dir);
-        hashes.extend(machines.hashes.clone());
+            Machines::find(&file, &source.dir, images).map_err(|why| file.variables.mask(&why))?;
+        source.hashes.extend(machines.hashes.clone());
         Ok(Cluster {
             name: interned(name),
             machines,
-            source: Arc::new(ClusterSource {
-                path: path.to_owned(),
-                text,
-                hashes,
-                dir,
-            }),
+            source: Arc::new(source),
             file,
         })
     }

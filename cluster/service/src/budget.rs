@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-pub const SEEDS_DEFAULT: u64 = 20;
+/// Consecutive seeds take the generator's kinds of episodes in turn, and this many have each once.
+pub const SEEDS_DEFAULT: u64 = 24;
 pub const REPLAY: &str = "AFTERIMAGE_REPLAY";
 
 pub struct Budget {

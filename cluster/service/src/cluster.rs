@@ -47,7 +47,7 @@ impl Default for Cluster<'_> {
 
 /// The programs.
 impl<'a> Cluster<'a> {
-    /// A cluster without nodes. It runs 20 seeds with all faults but damage, on the harshest disk that POSIX allows.
+    /// A cluster without nodes. It runs 24 seeds with all faults but damage, on the harshest disk that POSIX allows.
     pub fn new() -> Self {
         Cluster {
             programs: Programs::default(),

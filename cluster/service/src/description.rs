@@ -5,7 +5,6 @@ use std::env;
 use std::sync::Arc;
 use std::time::Duration;
 
-use afterimage_cluster::{ClusterFile, ImageOptions};
 use serde::Serialize;
 use toml::{Table, Value};
 
@@ -82,13 +81,7 @@ impl Description {
         let dir = env::current_dir().and_then(|dir| dir.canonicalize());
         let dir = dir.map_err(|why| format!("cannot find the working directory: {why}"))?;
         let text = self.text(programs, &command);
-        let mut file = ClusterFile::parse(&text).map_err(without_line)?;
-        file.fails_on_panic = true;
-        let images = ImageOptions {
-            pinned: BTreeMap::new(),
-            note: |line| println!("{line}"),
-        };
-        afterimage_cluster::Cluster::new(SCENARIO, test.as_ref(), text, dir, file, &images)
+        afterimage_cluster::Cluster::of_test(SCENARIO, text, dir)
             .map(Arc::new)
             .map_err(without_line)
     }

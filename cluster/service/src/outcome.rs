@@ -191,6 +191,7 @@ impl Violation {
                 .split(' ')
                 .skip(1)
                 .filter(|word| match word.split_once('=') {
+                    Some((_, "*")) => false,
                     Some((key, _)) => ["op", "until", "kind", "fault"].contains(&key),
                     None => !word.starts_with('@'),
                 });

@@ -60,7 +60,7 @@ pub struct ClusterFile {
     pub lag_limit_ms: Option<u64>,
     pub known: Vec<KnownText>,
     /// The report of a Rust panic in any log fails the run. A `#[test]` sets this, and a file has no key for it.
-    pub fails_on_panic: bool,
+    pub(crate) fails_on_panic: bool,
     /// What may be a mistake, each with its line.
     pub notes: Vec<String>,
 }
