@@ -81,10 +81,11 @@ fn a_failure_is_saved_and_replayed_first_until_it_is_fixed() {
         ],
     );
     let trace = violation.short_trace();
-    assert!(
-        trace.ends_with("crash n1\nelements-kept: An acknowledged write is gone"),
-        "{trace}"
+    assert_has(
+        &trace,
+        &["crash n1", "elements-kept: An acknowledged write is gone"],
     );
+    assert!(!trace.contains('@') && !trace.contains("down="), "{trace}");
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     let saved = dir.path().join("seed-1.toml");
     let row = |name| format!("{name} {}", saved.display());
