@@ -21,6 +21,9 @@ pub struct Caller {
 
 pub struct CallSites {
     sampler: Sampler,
+    /// A sampler keeps what it first learns of a process, and a runtime such as Java's starts threads before its
+    /// frames can be read. So the calls that start or wake threads have a sampler of their own.
+    requests: Sampler,
     pub pool: PoolJobs,
     /// The number and the site of the latest operation that has one.
     pub latest: Option<(u64, Site)>,
@@ -32,6 +35,7 @@ impl CallSites {
     pub fn new(data_dir: &Path) -> Self {
         CallSites {
             sampler: Sampler::new(data_dir),
+            requests: Sampler::new(data_dir),
             pool: PoolJobs::default(),
             latest: None,
             sync_requester: None,
@@ -40,23 +44,16 @@ impl CallSites {
 
     /// A program starts. The binaries of later calls are those of this container, or else the host's.
     pub fn look_in(&mut self, container: Option<&Container>) {
-        let paths = container.map(Container::host_paths);
-        self.sampler.translate_paths(paths.unwrap_or_default());
+        let paths = container.map(Container::host_paths).unwrap_or_default();
+        self.sampler.translate_paths(paths.clone());
+        self.requests.translate_paths(paths);
         self.pool = PoolJobs::default();
-    }
-
-    fn stack_hash(&self, caller: Caller) -> Option<u64> {
-        let (tracee, id) = (caller.tracee.0.cast_unsigned(), caller.id as u32);
-        Some(
-            self.sampler
-                .site(self.sampler.sample_in_namespace(tracee, id)?),
-        )
     }
 
     /// The caller is stopped in the call that makes the operation with this number.
     pub fn note(&mut self, caller: Caller, operation: u64) {
         let requester = self.pool.work(caller.id);
-        let site = self.stack_hash(caller).map(|own| Site { own, requester });
+        let site = stack_hash(&self.sampler, caller).map(|own| Site { own, requester });
         self.latest = site.map(|site| (operation, site));
     }
 
@@ -67,15 +64,28 @@ impl CallSites {
 
     /// The caller is stopped in the call that starts or wakes the thread `helper`.
     pub fn note_hand_off(&mut self, caller: Caller, helper: u64) {
-        if let Some(requester) = self.stack_hash(caller) {
+        if let Some(requester) = stack_hash(&self.requests, caller) {
             self.pool.offer(helper, requester);
         }
     }
 
-    /// By their hashes. This reads the binaries' debug information, which is slow.
     pub fn stacks(&self) -> BTreeMap<u64, Vec<Frame>> {
-        let sites = (0..).map(|stack| self.sampler.site(stack));
-        let stacks = self.sampler.frames().into_iter().zip(sites);
-        stacks.map(|(frames, site)| (site, frames)).collect()
+        stacks_by_hash(&self.sampler)
     }
+
+    pub fn requester_stacks(&self) -> BTreeMap<u64, Vec<Frame>> {
+        stacks_by_hash(&self.requests)
+    }
+}
+
+fn stack_hash(sampler: &Sampler, caller: Caller) -> Option<u64> {
+    let (tracee, id) = (caller.tracee.0.cast_unsigned(), caller.id as u32);
+    Some(sampler.site(sampler.sample_in_namespace(tracee, id)?))
+}
+
+/// This reads the binaries' debug information, which is slow.
+fn stacks_by_hash(sampler: &Sampler) -> BTreeMap<u64, Vec<Frame>> {
+    let hashes = (0..).map(|stack| sampler.site(stack));
+    let stacks = sampler.frames().into_iter().zip(hashes);
+    stacks.map(|(frames, hash)| (hash, frames)).collect()
 }

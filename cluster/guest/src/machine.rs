@@ -420,10 +420,16 @@ impl Machine {
         self.hardware.sites.as_ref()?.sync_requester
     }
 
-    /// The frames of each stack, by its hash.
+    /// The frames of each [`Site::own`].
     pub fn stacks(&self) -> BTreeMap<u64, Vec<Frame>> {
         let sites = self.hardware.sites.as_ref();
         sites.map(CallSites::stacks).unwrap_or_default()
+    }
+
+    /// The frames of each [`Site::requester`].
+    pub fn requester_stacks(&self) -> BTreeMap<u64, Vec<Frame>> {
+        let sites = self.hardware.sites.as_ref();
+        sites.map(CallSites::requester_stacks).unwrap_or_default()
     }
 
     pub fn data_dir(&self) -> &Path {

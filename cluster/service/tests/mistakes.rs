@@ -76,10 +76,9 @@ fn an_operation_that_the_client_lacks_is_no_pass() {
 #[test]
 fn a_cluster_that_depends_on_the_host_is_no_pass() {
     require!(machines());
-    // A machine has none of the variables that Cargo sets.
-    let cluster = match env::var_os("CARGO_MANIFEST_DIR") {
-        Some(_) => cluster().nodes(1, |_| ()),
-        None => journal(),
+    let cluster = match env::var_os("AFTERIMAGE_ROLE") {
+        None => cluster().nodes(1, |_| ()),
+        Some(_) => journal(),
     };
     let outcome = cluster.set(Journal::connect).run_plan(&plan(POWER_CUT));
     assert_inconclusive(&outcome, &["another `Cluster`", "`Cluster::env`"]);

@@ -97,7 +97,7 @@ pub(crate) enum LogFocus {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CallPlace {
     pub own: u64,
-    /// If `own` is of tokio's pool, the place is one line that gives it work, and these are all other stacks of the
+    /// If `own` is of tokio's pool, the place is one line that gives it work, and these are all other requesters of the
     /// failed run. The line's own stacks can't be listed: with another timing, it starts a thread instead of
     /// waking one.
     pub other_requesters: Option<BTreeSet<u64>>,

@@ -1,11 +1,12 @@
 //! Remembers which calls had not been synced at each power cut, and adds the syncs of a rerun that
 //! suspects one of them. Only that rerun proves anything, so this need not know the filesystem's rules.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use afterimage_disk::disk::{OpKind, OpOutcome, OpRecord, SyncTarget};
 use afterimage_disk::recording::Frame;
-use afterimage_guest::Site;
+use afterimage_guest::{Machine, Site};
 use afterimage_host::NodeId;
 
 use super::guest::GuestState;
@@ -98,20 +99,22 @@ impl Sites {
 
     pub fn into_named(self, guests: &Guests) -> Vec<UnsyncedCall> {
         let nodes = BTreeSet::from_iter(self.at_cuts.iter().map(|(_, call)| call.node));
-        let stacks =
-            Stacks::from_iter(nodes.iter().flat_map(|node| guests[*node].machine.stacks()));
+        let machines = || nodes.iter().map(|node| &guests[*node].machine);
+        let stacks = Stacks::from_iter(machines().flat_map(Machine::stacks));
+        let requests =
+            LazyCell::new(|| Stacks::from_iter(machines().flat_map(Machine::requester_stacks)));
         let named = self.at_cuts.into_iter().map(|(site, mut call)| {
             call.stack = stacks.get(&site.own).cloned().unwrap_or_default();
             if own_line(&call.stack).is_none()
-                && let Some(request) = site.requester.and_then(|hash| stacks.get(&hash))
+                && let Some(request) = site.requester.and_then(|hash| requests.get(&hash))
                 && let Some(line) = requesting_line(request)
             {
-                let others = (stacks.iter()).filter(|(_, it)| requesting_line(it) != Some(line));
+                let others = (requests.iter()).filter(|(_, it)| requesting_line(it) != Some(line));
                 call.place.other_requesters = Some(others.map(|(hash, _)| *hash).collect());
                 call.stack.clone_from(request);
                 let syncs = self.later_syncs.iter();
                 call.later_sync = (syncs.filter(|(other, _)| is_at(**other, &call.place)))
-                    .find_map(|(_, sync)| requesting_line(stacks.get(sync)?).cloned());
+                    .find_map(|(_, sync)| requesting_line(requests.get(sync)?).cloned());
             }
             call
         });
