@@ -53,7 +53,7 @@ impl Cluster {
         mut file: ClusterFile,
         images: &ImageOptions,
     ) -> Result<Self, String> {
-        file.mask_secret_files(&dir);
+        file.mask_secret_files(&dir)?;
         let source = ClusterSource {
             path: path.to_owned(),
             text,

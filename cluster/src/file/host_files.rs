@@ -172,7 +172,12 @@ impl ClusterFile {
     }
 
     /// Masks the files that are secrets, and the secret values in mounted files of variables.
-    pub(crate) fn mask_secret_files(&mut self, dir: &Path) {
+    pub(crate) fn mask_secret_files(&mut self, dir: &Path) -> Result<(), String> {
+        // A misspelt name would leave the secret unmasked.
+        for secret in &self.secrets {
+            let found = dir.join(secret).metadata();
+            found.map_err(|error| format!("`secrets` names {secret:?}: {error}"))?;
+        }
         for (target, source) in self.given_files(dir) {
             let is_declared = |secret: &String| source.starts_with(dir.join(secret));
             let is_secret = target.starts_with(SECRETS_DIR) || self.secrets.iter().any(is_declared);
@@ -186,11 +191,13 @@ impl ClusterFile {
                 let target = target.to_string_lossy();
                 if is_secret {
                     self.variables.add_file(&target, &text);
-                } else {
+                }
+                if has_variables {
                     self.variables.add_env_file(&target, &text);
                 }
             }
         }
+        Ok(())
     }
 
     /// By the words that name the files. `$PATH` is among them, if a program of the host gets it.
