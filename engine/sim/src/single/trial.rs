@@ -198,7 +198,7 @@ impl Trial<'_> {
         if self.rng.below(8) > 0 {
             return Ok(());
         }
-        // Released versions read a plain store's files, and do not know masks.
+        // Only a member's segments have masks.
         let is_member = self.run.ledger.is_some();
         let is_wrong = |it: &EntryCopy| {
             if is_member {

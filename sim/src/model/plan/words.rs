@@ -96,7 +96,7 @@ impl Plain for Ratio {
     const ALLOWED: &str = "a ratio from 0/1 to 1/1, such as 1/100";
 }
 
-/// Released versions read a store's `vote=any` as a vote for this node.
+/// In stored plans, a store's `vote=any` is a vote for this node.
 const NOBODY: NodeId = NodeId(0);
 
 impl Word for NodeId {

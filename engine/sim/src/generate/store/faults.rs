@@ -95,8 +95,7 @@ impl StoreGenerator {
 
     /// Begins an install whose last piece never comes. The steps after it run beside that install.
     fn stall_install(&mut self) {
-        // The released `generate` drops the section `host`, so there this install ends. It then
-        // changes nothing that a later step relies on.
+        // Without the plan's section `host`, this install ends. It then changes nothing that a later step relies on.
         let Some((last, term)) = self.last_applied() else {
             return;
         };
