@@ -52,6 +52,8 @@ pub struct Sampler {
     modules: Modules,
     /// The number of each distinct native stack.
     native_stacks: Mutex<BTreeMap<Vec<Site>, u32>>,
+    /// Those that were sampled after the setup. Naming the others would read this tool's own binary.
+    needed_stacks: Mutex<BTreeSet<u32>>,
     /// The ID of each distinct stack: a native one, and the frames of a runtime that led to it.
     stacks: Mutex<BTreeMap<(u32, Vec<Line>), u32>>,
     hook: OnceLock<Result<Hook, String>>,
@@ -75,6 +77,7 @@ impl Sampler {
             threads: Mutex::default(),
             modules: Modules::new(mount),
             native_stacks: Mutex::default(),
+            needed_stacks: Mutex::default(),
             stacks: Mutex::default(),
             hook: OnceLock::new(),
             without_lines: Mutex::default(),
@@ -94,6 +97,7 @@ impl Sampler {
     pub(crate) fn prepare(&self, command: &mut Command) {
         // The setup has run without the hook, and its lines are not needed.
         lock(&self.without_lines).clear();
+        lock(&self.needed_stacks).clear();
         if let Some(hook) = self.hook() {
             hook.add_to(command);
         }
@@ -165,7 +169,16 @@ impl Sampler {
     /// frames of their own.
     pub fn frames(&self) -> Vec<Vec<Frame>> {
         let stacks = by_number(&self.stacks);
-        let native = names::of(by_number(&self.native_stacks), &self.modules);
+        let (mut native, needed) = (
+            by_number(&self.native_stacks),
+            lock(&self.needed_stacks).clone(),
+        );
+        for (number, sites) in (0..).zip(&mut native) {
+            if !needed.contains(&number) {
+                sites.clear();
+            }
+        }
+        let native = names::of(native, &self.modules);
         let dir = std::env::current_dir().unwrap_or_default();
         let frames = stacks.into_iter().map(|(number, lines)| {
             let outer: Vec<_> = lines.iter().map(|line| line.to_frame(&dir)).collect();
@@ -199,6 +212,7 @@ impl Sampler {
                     hook: self.hook.get(),
                 };
                 let lines = self.lines(&thread.process, &caller);
+                lock(&self.needed_stacks).insert(native);
                 return Ok(number_of(&self.stacks, (native, lines)));
             }
             self.forget(&thread.process);

@@ -1,6 +1,7 @@
 //! What a reader gets: one short finding for each cause, the right line, and only verified fixes.
 
 use afterimage_prerequisites::{program, require};
+use afterimage_recorder::recording::Recording;
 use serde_json::{Value, json};
 
 use super::Shell;
@@ -300,6 +301,22 @@ fn a_program_that_needs_a_terminal_is_told_so_and_no_given_option_is_suggested()
     assert_has(&said(r"-- printf '\033[?1049h'", 3), &["needs a terminal"]);
     assert_has(&said("-- false", 2), &["!terminal", "!--copy"]);
     assert_has(&said("-- touch c", 3), &["--observe", "!--copy"]);
+}
+
+#[test]
+fn the_stacks_of_the_setup_are_not_named() {
+    require!(recorder());
+    let shell = Shell::new();
+    shell.run_expecting(
+        "afterimage record -o a.rec --copy save -- sh -c 'echo 1 > a'",
+        0,
+    );
+    let recording = Recording::load(&shell.path().join("a.rec")).unwrap();
+    let frames = format!("{:?}", recording.stacks);
+    assert!(
+        frames.contains("write") && !frames.contains("afterimage"),
+        "{frames}"
+    );
 }
 
 #[test]
