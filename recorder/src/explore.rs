@@ -110,9 +110,13 @@ fn search_once<'a>(
     let resume = is_stopped.then(|| earlier.with(outcome.checkpoint, wall, later_saves.passed));
     let has_batches = end.has_written_back() && !unread.hides_batches;
     let of_limits = limits::left_out(recording, has_batches, budget.memory.as_ref());
+    let has_lines = recording.printed().next().is_some();
+    let unmatched_ack = AckTexts::unmatched(recording)
+        .find(|text| !has_lines || !later_saves.later_acks.contains(text));
     let omissions = (caveats.left_out.into_iter().chain(blind_check))
         .chain(hidden_states(recording, !old_or_new))
         .chain(unrecorded(recording, checking))
+        .chain(unmatched_ack.map(Omission::NoAcknowledgement))
         .chain(left_out)
         .chain(later_saves.left_out)
         .chain(restarts.omissions)
@@ -257,7 +261,6 @@ fn unrecorded(recording: &Recording, checking: &Checking) -> impl Iterator<Item 
         .then_some(Omission::Survivors)
         .into_iter()
         .chain(temp_files)
-        .chain(AckTexts::unmatched(recording).map(Omission::NoAcknowledgement))
 }
 
 /// What the recorder could not see. `lines_count`: the check takes printed lines for acknowledgements.

@@ -30,8 +30,9 @@ use afterimage_disk::explain::{
 };
 use afterimage_disk::recording::{Outline, appends, role, torn_logs};
 
+use crate::capture::acks::AckTexts;
 use crate::check::{
-    Check, Checker, Checking, Comparison, LaterSaves, LockAge, SearchOptions, Trouble,
+    Check, Checker, Checking, Comparison, LaterSaves, LockAge, NextRun, SearchOptions, Trouble,
 };
 use crate::faults::moment;
 use crate::omission::Omission;
@@ -42,10 +43,11 @@ use crate::report::{LaterSaveReport, add_new};
 use crate::resume::Pass;
 use crate::tmpdir;
 use judge::{Judge, Outcome, Runs};
+use later_check::Workload;
 use rerun::{Rerunner, SavingLines, executor_of, view};
 pub(crate) use restarts::restart_beside_leftovers;
 use sample::{LastEvent, Sampled, Sampler, Tear};
-use search::{NewSaves, search_next_run};
+use search::{NewSaves, repeats_writes, search_next_run};
 use transient::Transients;
 
 const MANUAL: &str = "docs/io-errors.md#after-a-crash";
@@ -68,12 +70,12 @@ enum Untested {
     Unlike,
     #[error("a second crash in the saves that a next run repeats")]
     LikeSaves,
-    #[error("saving after a kill: the program also fails when it is run again after a clean exit")]
-    RunsOnlyOnce,
-    #[error("saving after a kill that leaves {0}: that run would need the killed run's $TMPDIR")]
-    NeedsTmpdir(String),
-    #[error("saving after a kill: the check also rejects a second run after a clean exit")]
-    CheckKnowsOneRun,
+    #[error("old data in a second run: the workload starts over, and saves the same again")]
+    StartsOver,
+    #[error(
+        "saving in a second run: the workload refuses its own files, even after a clean exit, and keeps their data"
+    )]
+    RunsOnce,
 }
 
 /// Why the test ends early.
@@ -109,6 +111,7 @@ struct Tested {
     runs: Runs,
     /// With a written check, how many of its kills are done.
     checked_kills: usize,
+    workload: Workload,
     /// The kinds of crash after which a run has saved new data, and data that was there already.
     with_new_data: BTreeSet<(LastEvent, Tear)>,
     with_old_data: BTreeSet<(LastEvent, Tear)>,
@@ -127,6 +130,8 @@ struct Tested {
     left_out: BTreeSet<Omission>,
     known: u64,
     matched: BTreeSet<String>,
+    /// The texts of `--ack` that only a next run has printed. A resumed search must repeat such a run.
+    later_acks: BTreeSet<String>,
 }
 
 impl Tested {
@@ -151,6 +156,8 @@ pub(crate) struct LaterSaveResult {
     pub known: u64,
     /// The texts that they match.
     pub matched: BTreeSet<String>,
+    /// The texts of `--ack` that only a next run has printed.
+    pub later_acks: BTreeSet<String>,
 }
 
 impl<'a, 'c> LaterSaveTest<'a, 'c> {
@@ -222,6 +229,7 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
             left_out,
             known: tested.known,
             matched: tested.matched,
+            later_acks: tested.later_acks,
         })
     }
 
@@ -333,7 +341,9 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
             && tested.failed.is_none()
         {
             let (mut gaps, known) = (BTreeSet::new(), self.checker.set_aside());
+            let mut acks = Vec::new();
             if let Some(run) = judge.runs.recording_after(state) {
+                acks.extend(AckTexts::only_later(self.recording, &run.recording));
                 let saves = NewSaves::of(run);
                 (tested.untested).extend(saves.has_repeats.then_some(Untested::LikeSaves));
                 tested.failed = search_next_run(
@@ -345,10 +355,16 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
                     until,
                     &mut gaps,
                 )?;
+                if tested.failed.is_some() && self.starts_over(state, run)? {
+                    tested.failed = None;
+                    tested.untested.insert(Untested::StartsOver);
+                }
             }
-            if tested.failed.is_none() && gaps.is_empty() && self.checker.set_aside() == known {
+            let needs_repeat = !gaps.is_empty() || !acks.is_empty();
+            if tested.failed.is_none() && !needs_repeat && self.checker.set_aside() == known {
                 tested.passed.insert(key, pass);
             }
+            tested.later_acks.extend(acks);
             tested.left_out.extend(gaps);
         }
         if !matches!(outcome, Outcome::FailsCheck) {
@@ -359,6 +375,17 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
         }
         // A second crash that fails ends nothing: the first run may turn out to have the same cause.
         Ok(self.count(state, outcome, tested))
+    }
+
+    /// Whether `run` follows the exit, and only makes the first run's writes again, for the same data. Such a
+    /// workload overwrites its files on purpose, and has no recovery that the first search has not crashed.
+    fn starts_over(&self, state: &Sampled, run: &NextRun) -> Result<bool, Stop> {
+        if run.earlier_events != self.recording.events.len() || !repeats_writes(run) {
+            return Ok(false);
+        }
+        let (profile, exit) = (self.explore.options.profile, run.recording.events.len());
+        let end = moment(&run.recording, profile, exit).map_err(Trouble::Play)?;
+        Ok(view(self.checker, &end.disk)?.has_data_of(&view(self.checker, &state.disk)?))
     }
 
     fn sample(

@@ -279,6 +279,11 @@ pub(crate) enum Omission {
     )]
     FailsAfterKill(String),
     #[error(
+        "saving in a second run: the check rejects files that such a run can leave, even after a clean exit. Either a restart \
+         can lose data, or the check knows only one run. To tell, use --observe. If the program runs only once, pass --no-later-saves"
+    )]
+    SecondRunRejected,
+    #[error(
         "saving after the kill {0}: the check rejects the next run, but not one after a clean exit. Either that run loses \
          data, or the check does not expect it. To tell, use --observe. If the program runs only once, pass --no-later-saves"
     )]
@@ -405,6 +410,7 @@ impl Omission {
             | IgnoresNewFiles(_) | Files(..) | RecoveriesInProcess | RecoveryUnseen | RecoveryFailed
             | RecoveryAsynchronous | LaterSavesUnlike | LaterSavesDiffer | RestartAfterKillUnlike | LaterSavesRepeat
             | LaterRunFails(_) | LaterRunRefuses(_) | NextRunHangs | FailsAfterKill(_) | RejectedAfterKill(_)
+            | SecondRunRejected
             | TempFilesUnlike(_) | FailsBesideLeftovers { .. } | LeftoverUntried { .. }
             | LaterSavesChangeOutside(_) | LaterSavesUnrecorded(_) | NoFaultTarget(_) | FaultsInSetup
             | NotRepeatable(_) | FailsWithoutFault | RestartRejected | RestartFails | RestartHangs

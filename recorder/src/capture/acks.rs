@@ -28,9 +28,18 @@ impl AckTexts {
         !self.are_given() || self.0.iter().any(|text| line.contains(text))
     }
 
-    /// The first text that no recorded line has. It may be misspelt.
-    pub(crate) fn unmatched(recording: &Recording) -> Option<String> {
-        let is_printed = |text: &String| recording.printed().any(|line| line.contains(text));
-        (AckTexts::of(recording).0.into_iter()).find(|text| !is_printed(text))
+    /// The texts that no recorded line has. They may be misspelt.
+    pub(crate) fn unmatched(recording: &Recording) -> impl Iterator<Item = String> {
+        let texts = AckTexts::of(recording).0.into_iter();
+        texts.filter(|text| !prints(recording, text))
     }
+
+    /// The texts that `later` has and `first` lacks, such as that of a recovery's line.
+    pub(crate) fn only_later(first: &Recording, later: &Recording) -> impl Iterator<Item = String> {
+        AckTexts::unmatched(first).filter(|text| prints(later, text))
+    }
+}
+
+fn prints(recording: &Recording, text: &str) -> bool {
+    recording.printed().any(|line| line.contains(text))
 }

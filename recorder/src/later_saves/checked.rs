@@ -1,9 +1,8 @@
 //! Crashes the program's next run in a test with a written check.
 //!
-//! Such a check was written for a single run, and may reject what any second one does. So a failure counts
-//! only if the next run passes after the *twins* of its kill, which have the same data: the kill after a sync
-//! that the first has prevented, or those before and after the life of a transient entry, which may commit a save.
-//! If a twin fails too, the run after the clean exit decides: the twin of the kill at the last acknowledgement.
+//! Such a check may reject what any second run does. So the run after the clean exit comes first, and shows
+//! the kind of [`Workload`]. A rejected run after a kill is a finding if the runs after the *twins* of that
+//! kill pass, which have the same data. Any other failure makes the test blind.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,13 +11,14 @@ use afterimage_disk::explain::{self, CrashSpec, FindingKind};
 use afterimage_disk::explore::Level;
 use afterimage_disk::recording::{Outline, role};
 
-use super::later_check::{LaterCheck, LaterLines};
-use super::rerun::{Rerunner, executor_of, has_temp_files};
+use super::later_check::{LaterCheck, LaterLines, Workload};
+use super::rerun::{Rerunner, executor_of};
 use super::restarts::{filled_at, runnable};
-use super::search::{NewSaves, search_saves};
+use super::search::{NewSaves, repeats_writes, search_saves};
 use super::transient::Transients;
 use super::{Stop, Tested, Untested};
-use crate::check::{Cache, Check, Checker, Checking, Executor, SearchOptions, Trouble};
+use crate::capture::acks::AckTexts;
+use crate::check::{Cache, Check, Checker, Checking, Executor, NextRun, Trouble};
 use crate::faults::moment;
 use crate::omission::Omission;
 use crate::recording::{Op, Recording};
@@ -29,23 +29,22 @@ use crate::resume::Pass;
 /// So many kills of either kind are tried for each level of the search.
 const KILLS_PER_LEVEL: usize = 4;
 
-/// The numbers of events before a kill, and before its twins.
+/// The numbers of events before a kill, and before its twins. The clean exit has no twins.
 struct Twins {
     kill: usize,
     twins: Vec<usize>,
-    /// What only the first leaves, in words.
-    leaves: String,
-    is_beside_leftover: bool,
+    /// The kill and what only it leaves, in words.
+    what: String,
 }
 
 enum Outcome {
     Passed,
-    Failed(Box<Recovery>),
     /// The search of the first run reports that, or has suppressed it.
     KillFails,
-    /// With the program's exit in words.
-    RunFails(String),
-    NeedsTmpdir,
+    /// The check rejects a crash state of the next run.
+    Rejected(Box<Recovery>),
+    /// The program fails, and keeps the data. With its exit in words.
+    Refused(String),
 }
 
 /// Begins no new kill once the search has spent `until`. Returns whether none is left.
@@ -58,7 +57,7 @@ pub(super) fn crash_next_runs(
 ) -> Result<bool, Trouble> {
     let (explore, budget) = (checker.explore, checker.budget);
     let mut kills = kills(recording, explore.options.level);
-    kills.retain(|twins| explore.options.shard.has(twins.kill));
+    kills.retain(|next| next.twins.is_empty() || explore.options.shard.has(next.kill));
     let Ok(Some(program)) = runnable(recording, checking) else {
         return Ok(true);
     };
@@ -67,15 +66,21 @@ pub(super) fn crash_next_runs(
     }
     let mut search = |executor: &Executor<'_>| {
         budget.has_time().ok_or(Stop::OutOfTime)?;
-        let mut rerunner = Rerunner::new(checker, executor, recording, program, None)?;
+        let mut runs = NextRuns {
+            checker,
+            recording,
+            rerunner: Rerunner::new(checker, executor, recording, program, None)?,
+            gaps: BTreeSet::new(),
+            acks: BTreeSet::new(),
+        };
         while let Some(next) = kills.get(tested.checked_kills)
             && tested.failed.is_none()
             && budget.spent() < until
         {
-            test_after(checker, recording, &mut rerunner, next, tested)?;
+            runs.test_after(next, tested)?;
             tested.checked_kills += 1;
         }
-        Ok(rerunner.end()?)
+        Ok(runs.rerunner.end()?)
     };
     let searched = if let Check::Function(_) = explore.check {
         let restart = Check::Restart(program.to_vec());
@@ -96,115 +101,164 @@ pub(super) fn crash_next_runs(
     Ok(tested.checked_kills == kills.len() || tested.failed.is_some())
 }
 
-/// Lists the kill in the report: as a start if its next run has a verdict, and else as not tested.
-fn test_after(
-    checker: &Checker<'_>,
-    recording: &Recording,
-    rerunner: &mut Rerunner<'_, '_, '_>,
-    next: &Twins,
-    tested: &mut Tested,
-) -> Result<(), Stop> {
-    let crash = CrashSpec::kill(checker.explore.options.profile, next.kill).to_string();
-    let earlier = checker.budget.earlier;
-    let is_reused = earlier.is_some_and(|earlier| earlier.next_runs.contains_key(&crash));
-    let (mut gaps, known) = (BTreeSet::new(), checker.set_aside());
-    let mut after = |at: usize| after_kill(checker, recording, rerunner, at, &mut gaps);
-    let conclusion = if is_reused {
-        Conclusion::Passed
-    } else {
-        conclude(checker.explore, recording, next, &mut after)?
-    };
-    match conclusion {
-        Conclusion::Passed => (),
-        Conclusion::Failed(run) => tested.failed = Some(*run),
-        Conclusion::Blind(gap) => drop(gaps.insert(gap)),
-        Conclusion::Untested(fact) => {
-            tested.untested.extend(fact);
-            return Ok(());
+struct NextRuns<'a, 'c, 'e> {
+    checker: &'a Checker<'c>,
+    recording: &'a Recording,
+    rerunner: Rerunner<'a, 'c, 'e>,
+    /// What the runs for the current kill have left untested.
+    gaps: BTreeSet<Omission>,
+    /// Their part of [`Tested::later_acks`].
+    acks: BTreeSet<String>,
+}
+
+impl NextRuns<'_, '_, '_> {
+    fn test_after(&mut self, next: &Twins, tested: &mut Tested) -> Result<(), Stop> {
+        let checker = self.checker;
+        let crash = CrashSpec::kill(checker.explore.options.profile, next.kill).to_string();
+        let earlier = checker.budget.earlier;
+        let is_reused = earlier.is_some_and(|earlier| earlier.next_runs.contains_key(&crash));
+        let set_aside = checker.set_aside();
+        let outcome = if is_reused {
+            Outcome::Passed
+        } else if next.twins.is_empty() {
+            self.after_exit(&mut tested.workload)?
+        } else {
+            self.after(next.kill, tested.workload)?
+        };
+        // A resumed search learns the kind of workload only by repeating the run after the exit.
+        let shows_workload = next.twins.is_empty() && tested.workload != Workload::Continues;
+        let is_plain = self.gaps.is_empty() && self.acks.is_empty() && !shows_workload;
+        let has_run = matches!(outcome, Outcome::Passed | Outcome::Rejected(_));
+        match outcome {
+            Outcome::Passed if is_plain && checker.set_aside() == set_aside => {
+                tested.passed.insert(crash.clone(), Pass::Saved);
+            }
+            Outcome::Passed | Outcome::KillFails => (),
+            Outcome::Rejected(run) => self.judge_rejection(next, *run, tested)?,
+            Outcome::Refused(how) => self.judge_refusal(how, tested),
         }
-        Conclusion::Known(texts) => {
+        tested.untested.extend(match tested.workload {
+            Workload::Continues => None,
+            Workload::StartsOver { .. } => Some(Untested::StartsOver),
+            Workload::Refuses => Some(Untested::RunsOnce),
+        });
+        tested.reused += u64::from(is_reused);
+        tested.left_out.append(&mut self.gaps);
+        tested.later_acks.append(&mut self.acks);
+        let what = next.what.clone();
+        (tested.report.starts).extend(has_run.then_some(LaterSaveStart { crash, what }));
+        Ok(())
+    }
+
+    fn judge_rejection(
+        &mut self,
+        next: &Twins,
+        run: Recovery,
+        tested: &mut Tested,
+    ) -> Result<(), Stop> {
+        let mut is_proved = !next.twins.is_empty() || lacks_only_syncs(&run);
+        for twin in &next.twins {
+            is_proved = is_proved && matches!(self.after(*twin, tested.workload)?, Outcome::Passed);
+        }
+        if is_proved {
+            tested.failed = Some(run);
+        } else if next.twins.is_empty() {
+            // The check would reject the runs after the kills as well.
+            return Err(Stop::LeftOut(Omission::SecondRunRejected));
+        } else {
+            (self.gaps).insert(Omission::RejectedAfterKill(run.first.to_string()));
+        }
+        Ok(())
+    }
+
+    fn judge_refusal(&mut self, how: String, tested: &mut Tested) {
+        let mut known = self.checker.explore.known.clone();
+        known.retain(|text| how.contains(text));
+        if !known.is_empty() {
             tested.known += 1;
-            tested.matched.extend(texts);
-            return Ok(());
+            tested.matched.extend(known);
+        } else if tested.workload != Workload::Refuses {
+            self.gaps.insert(Omission::FailsAfterKill(how));
         }
     }
-    if tested.failed.is_none() && gaps.is_empty() && checker.set_aside() == known {
-        tested.passed.insert(crash.clone(), Pass::Saved);
-    }
-    tested.reused += u64::from(is_reused);
-    tested.left_out.extend(gaps);
-    let what = format!("a kill that leaves {}", next.leaves);
-    tested.report.starts.push(LaterSaveStart { crash, what });
-    Ok(())
-}
 
-/// What the run after a kill means, beside the runs that it is compared with.
-enum Conclusion {
-    Passed,
-    Failed(Box<Recovery>),
-    Blind(Omission),
-    /// `None` if another part of the report has the reason.
-    Untested(Option<Untested>),
-    /// The program refuses to run, with a message that has these texts of `--known`.
-    Known(Vec<String>),
-}
+    fn after_exit(&mut self, workload: &mut Workload) -> Result<Outcome, Stop> {
+        let exit = self.recording.events.len();
+        let Some((run, failure)) = self.run_after(exit)? else {
+            return Ok(Outcome::KillFails);
+        };
+        let lines = run.recording.printed_bytes().split_off(run.earlier_lines());
+        let repeats_lines = !lines.is_empty() && lines == self.recording.printed_bytes();
+        *workload = match failure {
+            Some(_) => Workload::Refuses,
+            None => Workload::Continues,
+        };
+        let outcome = self.search(&run, failure, *workload)?;
+        // A workload that continues may print the same lines too, such as "saved".
+        if let (Outcome::Rejected(second), Workload::Continues) = (&outcome, *workload)
+            && repeats_lines
+            && !lacks_only_syncs(second)
+        {
+            let repeats_writes = repeats_writes(&run);
+            *workload = Workload::StartsOver { repeats_writes };
+            return self.search(&run, None, *workload);
+        }
+        Ok(outcome)
+    }
 
-/// `after` gives the outcome of the run that follows so many events.
-fn conclude(
-    explore: &SearchOptions,
-    recording: &Recording,
-    next: &Twins,
-    after: &mut dyn FnMut(usize) -> Result<Outcome, Stop>,
-) -> Result<Conclusion, Stop> {
-    let exit = recording.events.len();
-    let run = match after(next.kill)? {
-        Outcome::Passed => return Ok(Conclusion::Passed),
-        Outcome::KillFails => return Ok(Conclusion::Untested(None)),
-        Outcome::NeedsTmpdir => {
-            let fact = Untested::NeedsTmpdir(next.leaves.clone());
-            return Ok(Conclusion::Untested(Some(fact)));
+    /// `at`: the number of events before the kill.
+    fn after(&mut self, at: usize, workload: Workload) -> Result<Outcome, Stop> {
+        match self.run_after(at)? {
+            Some((run, failure)) => self.search(&run, failure, workload),
+            None => Ok(Outcome::KillFails),
         }
-        // The restarts beside leftovers have their own controls and advice.
-        Outcome::RunFails(_) if next.is_beside_leftover => return Ok(Conclusion::Untested(None)),
-        Outcome::RunFails(how) => {
-            let mut known = explore.known.clone();
-            known.retain(|text| how.contains(text));
-            return Ok(if !known.is_empty() {
-                Conclusion::Known(known)
-            } else if let Outcome::RunFails(_) = after(exit)? {
-                Conclusion::Untested(Some(Untested::RunsOnlyOnce))
-            } else {
-                Conclusion::Blind(Omission::FailsAfterKill(how))
-            });
-        }
-        Outcome::Failed(run) => run,
-    };
-    let mut twins_pass = true;
-    for twin in &next.twins {
-        twins_pass = twins_pass && matches!(after(*twin)?, Outcome::Passed);
     }
-    if twins_pass {
-        return Ok(Conclusion::Failed(run));
+
+    /// `None` if the check rejects the files of the kill itself.
+    fn run_after(&mut self, at: usize) -> Result<Option<(NextRun, Option<String>)>, Stop> {
+        let checker = self.checker;
+        let profile = checker.explore.options.profile;
+        let killed = moment(self.recording, profile, at).map_err(Trouble::Play)?;
+        checker.budget.has_time().ok_or(Stop::OutOfTime)?;
+        let of_kill = (checker.oracle).check(&killed.disk, killed.acknowledged, Cache::Use);
+        match checker.conclude(&killed.disk, of_kill)? {
+            explain::Verdict::Pass => (),
+            explain::Verdict::Stopped => return Err(Stop::OutOfTime),
+            _ => return Ok(None),
+        }
+        let (run, failure) = self.rerunner.after_kill(&killed)?;
+        (self.acks).extend(AckTexts::only_later(self.recording, &run.recording));
+        Ok(Some((run, failure)))
     }
-    let last_line = recording
-        .events
-        .iter()
-        .rposition(|event| event.op.is_print());
-    match (after(exit)?, last_line) {
-        (Outcome::Failed(second), _) if lacks_only_syncs(&second) => {
-            return Ok(Conclusion::Failed(second));
+
+    /// A run that fails is searched too, because it may do harm first.
+    fn search(
+        &mut self,
+        run: &NextRun,
+        failure: Option<String>,
+        workload: Workload,
+    ) -> Result<Outcome, Stop> {
+        let (checker, recording, gaps) = (self.checker, self.recording, &mut self.gaps);
+        let crash = CrashSpec::kill(checker.explore.options.profile, run.earlier_events);
+        let mut search = |lines: Vec<usize>| {
+            let check = LaterCheck::new(checker, recording, run, lines, workload);
+            search_saves(checker, &crash, run, NewSaves::of(run), &check, gaps)
+        };
+        let lines = LaterLines::of(recording, run);
+        if let Some(failed) = search(lines.acknowledgements.clone())? {
+            return Ok(Outcome::Rejected(Box::new(failed)));
         }
-        (Outcome::Failed(_), _) => {
-            return Ok(Conclusion::Untested(Some(Untested::CheckKnowsOneRun)));
+        if let Some(unclear) = lines.unclear.first() {
+            let mut all = [&lines.acknowledgements[..], &lines.unclear].concat();
+            all.sort_unstable();
+            if search(all)?.is_some() {
+                let line = run.recording.printed().nth(*unclear);
+                let line = line.expect("the index is that of a line");
+                gaps.insert(Omission::UnclearLaterLine(format!("{line:?}")));
+            }
         }
-        (Outcome::Passed, Some(line)) if let Outcome::Failed(run) = after(line + 1)? => {
-            return Ok(Conclusion::Failed(run));
-        }
-        _ => (),
+        Ok(failure.map_or(Outcome::Passed, Outcome::Refused))
     }
-    Ok(Conclusion::Blind(Omission::RejectedAfterKill(
-        run.first.to_string(),
-    )))
 }
 
 /// Syncs make the check pass, so it does know a second run.
@@ -213,7 +267,7 @@ fn lacks_only_syncs(run: &Recovery) -> bool {
     findings.len() > 0 && findings.all(|found| found.kind == FindingKind::MissingSync)
 }
 
-/// One for each transient entry, and for the first sync of each kind of file.
+/// The clean exit, the last acknowledgement, each transient entry, and the first sync of each kind of file.
 fn kills(recording: &Recording, level: Level) -> Vec<Twins> {
     let max = KILLS_PER_LEVEL * level.number() as usize;
     let transients = Transients::of(recording, level);
@@ -226,8 +280,7 @@ fn kills(recording: &Recording, level: Level) -> Vec<Twins> {
             .into_iter()
             .chain(gone_at(recording, path, event))
             .collect(),
-        leaves: path.to_owned(),
-        is_beside_leftover: true,
+        what: format!("a kill that leaves {path}"),
     });
     let outline = Outline::of(recording);
     let mut roles = BTreeSet::new();
@@ -237,11 +290,33 @@ fn kills(recording: &Recording, level: Level) -> Vec<Twins> {
         is_new.then(|| Twins {
             kill: event,
             twins: vec![event + 1],
-            leaves: format!("{} unsynced", if path.is_empty() { "." } else { path }),
-            is_beside_leftover: false,
+            what: format!(
+                "a kill that leaves {} unsynced",
+                if path.is_empty() { "." } else { path }
+            ),
         })
     });
-    (beside_leftovers.take(max).chain(before_syncs.take(max))).collect()
+    let exit = recording.events.len();
+    let at_exit = (exit > 0).then(|| Twins {
+        kill: exit,
+        twins: Vec::new(),
+        what: "the clean exit".to_owned(),
+    });
+    let last_line = recording
+        .events
+        .iter()
+        .rposition(|event| event.op.is_print());
+    let at_last_line = last_line.filter(|line| line + 1 < exit).map(|line| Twins {
+        kill: line + 1,
+        twins: vec![exit],
+        what: "a kill at the last acknowledgement".to_owned(),
+    });
+    let others = beside_leftovers.take(max).chain(before_syncs.take(max));
+    at_exit
+        .into_iter()
+        .chain(at_last_line)
+        .chain(others)
+        .collect()
 }
 
 /// The number of events after which the entry is gone that the event `creation` has made.
@@ -253,51 +328,4 @@ fn gone_at(recording: &Recording, path: &str, creation: usize) -> Option<usize> 
         _ => false,
     };
     Some((creation..recording.events.len()).find(removes)? + 1)
-}
-
-fn after_kill(
-    checker: &Checker<'_>,
-    recording: &Recording,
-    rerunner: &mut Rerunner<'_, '_, '_>,
-    at: usize,
-    gaps: &mut BTreeSet<Omission>,
-) -> Result<Outcome, Stop> {
-    let profile = checker.explore.options.profile;
-    let killed = moment(recording, profile, at).map_err(Trouble::Play)?;
-    if !checker.budget.has_time() {
-        return Err(Stop::OutOfTime);
-    }
-    let of_kill = (checker.oracle).check(&killed.disk, killed.acknowledged, Cache::Use);
-    if !matches!(
-        checker.conclude(&killed.disk, of_kill)?,
-        explain::Verdict::Pass
-    ) {
-        return Ok(Outcome::KillFails);
-    }
-    if has_temp_files(&killed.disk) {
-        return Ok(Outcome::NeedsTmpdir);
-    }
-    let run = match rerunner.after_kill(&killed)? {
-        Ok(run) => run,
-        Err(how) => return Ok(Outcome::RunFails(how)),
-    };
-    let crash = CrashSpec::kill(profile, at);
-    let mut search = |lines: Vec<usize>| {
-        let check = LaterCheck::new(checker, recording, &run, lines);
-        search_saves(checker, &crash, &run, NewSaves::of(&run), &check, gaps)
-    };
-    let lines = LaterLines::of(recording, &run);
-    if let Some(failed) = search(lines.acknowledgements.clone())? {
-        return Ok(Outcome::Failed(Box::new(failed)));
-    }
-    if let Some(unclear) = lines.unclear.first() {
-        let mut all = [&lines.acknowledgements[..], &lines.unclear].concat();
-        all.sort_unstable();
-        if search(all)?.is_some() {
-            let line = run.recording.printed().nth(*unclear);
-            let line = line.expect("the index is that of a line");
-            gaps.insert(Omission::UnclearLaterLine(format!("{line:?}")));
-        }
-    }
-    Ok(Outcome::Passed)
 }

@@ -59,8 +59,24 @@ fn changes_files(op: &Op) -> bool {
     )
 }
 
+/// How a next run relates to the data that it finds.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(super) enum Workload {
+    /// Its saves add to those of the first run.
+    #[default]
+    Continues,
+    /// It prints the first run's lines again, and its saves take the place of all earlier ones.
+    StartsOver {
+        /// It makes the first run's writes and no others, so none of them is that of a recovery.
+        repeats_writes: bool,
+    },
+    /// It fails if it finds the files of a whole first run.
+    Refuses,
+}
+
 pub(super) struct LaterCheck<'a, 'c> {
     first: &'a Checker<'c>,
+    workload: Workload,
     earlier_lines: usize,
     /// The kill has prevented a line of the first run.
     has_interrupted_line: bool,
@@ -75,16 +91,40 @@ impl<'a, 'c> LaterCheck<'a, 'c> {
         recording: &Recording,
         run: &NextRun,
         indexes: Vec<usize>,
+        workload: Workload,
     ) -> Self {
         let all = run.recording.printed_bytes().into_iter().enumerate();
         let taken = all.filter(|(index, _)| indexes.binary_search(index).is_ok());
         LaterCheck {
             first,
+            workload,
             earlier_lines: run.earlier_lines(),
             has_interrupted_line: run.earlier_lines() < recording.printed().count(),
             lines: taken.map(|(_, bytes)| bytes).collect(),
             indexes,
         }
+    }
+
+    /// The lines that a state may stand for, once both runs together have printed `count`.
+    fn readings(&self, count: usize) -> Vec<Acks<'_>> {
+        let first = count.min(self.earlier_lines);
+        let later = &self.lines[..count - first];
+        let mut readings = vec![Acks { first, later }];
+        if first < self.earlier_lines {
+            return readings;
+        }
+        // The interrupted save may have happened, and a check may permit only one save without a line.
+        if self.has_interrupted_line {
+            let first = first + 1;
+            readings.push(Acks { first, later });
+        }
+        // A recovery must keep the old data until there is a new save.
+        if let Workload::StartsOver { repeats_writes } = self.workload
+            && let Some(later) = self.lines.get(..later.len().max((!repeats_writes).into()))
+        {
+            readings.push(Acks { first: 0, later });
+        }
+        readings
     }
 }
 
@@ -92,17 +132,15 @@ impl StateChecker for LaterCheck<'_, '_> {
     fn check(&self, request: &CheckRequest<'_>) -> Result<explain::Verdict, CheckError> {
         let executor = executor_of(self.first);
         let verdict = self.first.with_integrity(request.acknowledged, |count| {
-            let first = count.min(self.earlier_lines);
-            let later = &self.lines[..count - first];
-            let with =
-                |first| executor.observe(request.disk, Acks { first, later }, Cache::of(request));
-            let verdict = with(first)?.verdict;
-            // The interrupted save may have happened, and a check may permit only one save without a line.
-            let may_have_happened = self.has_interrupted_line && first == self.earlier_lines;
-            if verdict.is_err() && may_have_happened && with(first + 1)?.verdict.is_ok() {
-                return Ok(Ok(()));
+            let mut first_failure = None;
+            for acks in self.readings(count) {
+                let seen = executor.observe(request.disk, acks, Cache::of(request))?;
+                match seen.verdict {
+                    Ok(()) => return Ok(Ok(())),
+                    Err(failure) => drop(first_failure.get_or_insert(failure)),
+                }
             }
-            Ok(verdict)
+            Ok(first_failure.map_or(Ok(()), Err))
         });
         Ok(self.first.conclude(request.disk, verdict)?)
     }

@@ -88,7 +88,7 @@ impl Start<'_> {
 }
 
 /// A recording can't continue with those files, unless the run gets them.
-pub(super) fn has_temp_files(disk: &SimFs) -> bool {
+fn has_temp_files(disk: &SimFs) -> bool {
     let is_in_tmpdir = |path: &str| tmpdir::contains(path) && path != tmpdir::NAME;
     disk.entries().iter().any(|entry| is_in_tmpdir(&entry.path))
 }
@@ -187,7 +187,7 @@ impl<'a, 'c, 'e> Rerunner<'a, 'c, 'e> {
         let overrun = overrun.ok_or(Stop::OutOfTime)?;
         let allowed = limit.min(budget.left().saturating_add(overrun));
         let has_timed_out = |run: &ProgramRun| run.end == Some(End::Stopped);
-        let mut attempt = self.attempt(from, from.earlier_events(), allowed)?;
+        let mut attempt = self.attempt(from, from.temp_files(), from.earlier_events(), allowed)?;
         let mut first_exit = None;
         if retries && !self.has_succeeded(&attempt.run) && !has_timed_out(&attempt.run) {
             let left = self.endings(&attempt)?.remove(0).disk;
@@ -198,6 +198,7 @@ impl<'a, 'c, 'e> Rerunner<'a, 'c, 'e> {
             };
             attempt = self.attempt(
                 &again,
+                again.temp_files(),
                 again.earlier_events(),
                 allowed.saturating_sub(first.duration),
             )?;
@@ -218,24 +219,28 @@ impl<'a, 'c, 'e> Rerunner<'a, 'c, 'e> {
         Ok((rerun, attempt.recorded))
     }
 
-    /// The recording of a kill and of the run after it. The inner error says how that run has failed.
-    pub fn after_kill(&mut self, killed: &Moment) -> Result<Result<NextRun, String>, Stop> {
+    /// The recording of a kill and of the run after it. With it comes that run's exit in words, if it has failed.
+    pub fn after_kill(&mut self, killed: &Moment) -> Result<(NextRun, Option<String>), Stop> {
         let start = Start {
             disk: &killed.disk,
             lock_age: LockAge::AfterReboot,
             crash: None,
         };
         let limit = self.explore.check_limit.min(self.checker.budget.left());
-        let attempt = self.attempt(&start, killed.at, limit)?;
+        // The run gets the `$TMPDIR` of the recorded disk, and no files beside it.
+        let kill = has_temp_files(&killed.disk).then(|| Kill {
+            at: killed.at,
+            files: Vec::new(),
+            names: Vec::new(),
+        });
+        let attempt = self.attempt(&start, kill.as_ref(), killed.at, limit)?;
         match attempt.run.end {
             Some(End::Stopped) if limit < self.explore.check_limit => return Err(Stop::OutOfTime),
             Some(End::Stopped) => return Err(Stop::LeftOut(Omission::NextRunHangs)),
             _ => (),
         }
-        if !self.has_succeeded(&attempt.run) {
-            return Ok(Err(attempt.run.ending));
-        }
-        Ok(Ok(attempt.recorded))
+        let has_failed = !self.has_succeeded(&attempt.run);
+        Ok((attempt.recorded, has_failed.then_some(attempt.run.ending)))
     }
 
     fn has_succeeded(&self, run: &ProgramRun) -> bool {
@@ -248,6 +253,7 @@ impl<'a, 'c, 'e> Rerunner<'a, 'c, 'e> {
     fn attempt(
         &mut self,
         from: &Start<'_>,
+        temp_files: Option<&Kill>,
         earlier_events: usize,
         limit: Duration,
     ) -> Result<Attempt, Stop> {
@@ -258,7 +264,7 @@ impl<'a, 'c, 'e> Rerunner<'a, 'c, 'e> {
                 from.disk,
                 names.as_ref(),
                 from.lock_age,
-                from.temp_files(),
+                temp_files,
                 |dir, runner| {
                     let output = dir.output().map_err(Trouble::Play)?;
                     let run = runner.program(program, recording, dir.path(), &output, limit)?;

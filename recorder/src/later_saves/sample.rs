@@ -61,7 +61,7 @@ pub(super) struct Sampled {
     pub before: SimFs,
     pub after: SimFs,
     pub leftovers: Vec<(String, Leftover)>,
-    /// The program has these files at an acknowledgement too, but there it has synced more.
+    /// The program has these files without a crash too, where it may have synced more.
     pub is_only_unsynced: bool,
     /// Set if the crash is tried for the temporary files that it leaves.
     pub temp_files: Option<Kill>,
@@ -173,7 +173,31 @@ impl Sampler<'_> {
         for kill in temp_files::kills(self.recording) {
             all.push(self.with_temp_files(kill)?);
         }
+        let exit = CrashSpec::kill(self.profile, self.recording.events.len());
+        if exit.at > 0 && !all.iter().any(|state| state.key() == exit.to_string()) {
+            all.push(self.at_exit(exit)?);
+        }
         Ok(all)
+    }
+
+    /// Most other crashes lie in the first save, so only this run is sure to open a store with data.
+    fn at_exit(&self, crash: CrashSpec) -> io::Result<Sampled> {
+        let Moment {
+            disk, acknowledged, ..
+        } = moment(self.recording, self.profile, crash.at)?;
+        Ok(Sampled {
+            tear: Tear::None,
+            last_event: LastEvent::Other,
+            path: self.outline.steps[crash.at - 1].path.to_string(),
+            crash,
+            acknowledged,
+            before: disk.fork(),
+            after: disk.fork(),
+            disk,
+            leftovers: Vec::new(),
+            is_only_unsynced: true,
+            temp_files: None,
+        })
     }
 
     fn with_temp_files(&self, kill: Kill) -> io::Result<Sampled> {

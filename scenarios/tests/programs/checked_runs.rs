@@ -132,12 +132,13 @@ fn a_check_that_knows_only_one_run_raises_no_alarm() {
     let at_most_one = "[ $(grep -c new $1/log) -le $(($(wc -l < $2) + 1)) ]";
     let program = format!("{REPLACE}; echo saved");
     let strict = checked(&format!("{COUNTS} && {at_most_one}"), &program);
-    assert_has(&test(&strict, CHECK, 0).0, &["!also rejects a second run"]);
+    assert_has(&test(&strict, CHECK, 0).0, &["!starts over"]);
     let one_line = checked(
         &format!("{COUNTS} && [ $(wc -l < $2) -le 1 ] && ! grep -zq 'new.new' $1/log"),
         &program,
     );
-    assert_has(&test(&one_line, CHECK, 0).0, &["also rejects a second run"]);
+    assert_has(&test(&one_line, CHECK, 3).0, &["knows only one run"]);
+    test(&one_line, &format!("{CHECK} --no-later-saves"), 0);
     // The leftover commits the save. Without the comparison, a recovery can repeat it.
     let intending = |is_due: &str| {
         let redo = format!("if {is_due}; then echo new >> log; fi; sync log; rm pending; sync .");
@@ -168,6 +169,88 @@ fn a_check_that_knows_only_one_run_raises_no_alarm() {
 }
 
 #[test]
+fn the_run_after_the_clean_exit_is_crashed() {
+    require!(recorder());
+    let check = "for key in $(cat $2); do grep -qx $key $1/log || exit; done";
+    // Each kill that leaves something of its own lies in the first save.
+    let opening = |again: &str, key: &str| {
+        let start = format!("into=log; if grep -q id log; then {again}; fi");
+        let save = "{ cat $into; echo $key; } > t; sync t; mv t $into; sync .; echo $key";
+        let shell = checked(
+            check,
+            &format!("{start}; for i in 1 2; do key={key}; {save}; done"),
+        );
+        shell.script("show", "#!/bin/sh\ncat log\n");
+        shell
+    };
+    let new_key = "id$(date +%N)";
+    let in_place = "data=$(cat log); echo \"$data\" > log; sync log";
+    let wipe = "echo old > t; sync t; mv t log; sync .";
+    let elsewhere = "into=other; : > other; sync .";
+    for (again, key) in [
+        (in_place, new_key),
+        (elsewhere, new_key),
+        (wipe, new_key),
+        (wipe, "id$i"),
+        (&format!("{wipe}; exit 7"), new_key),
+    ] {
+        let (text, _) = test(&opening(again, key), CHECK, 3);
+        assert_has(&text, &["a restart can lose data"]);
+    }
+    test(&opening(in_place, new_key), "--observe ./show", 1);
+    test(&opening(":", new_key), "--observe ./show", 0);
+    let (text, _) = test(&opening(":", new_key), CHECK, 0);
+    assert_has(&text, &["!starts over", "!refuses its own"]);
+    let (text, _) = test(&opening("exit 7", new_key), CHECK, 0);
+    assert_has(&text, &["refuses its own files"]);
+    // Only the run after a kill loses data, and its refusal is no excuse.
+    let refuses = format!("[ ! -e busy ] || {{ {wipe}; }}; echo refused >&2; exit 7");
+    let shell = opening(&refuses, "id$i");
+    shell.run_expecting("echo 'echo > busy; sync .; rm busy; sync .' >> program", 0);
+    test(&shell, &format!("{CHECK} --known refused"), 3);
+}
+
+#[test]
+fn a_workload_that_starts_over_is_judged_by_its_new_lines() {
+    require!(recorder());
+    let check = "last=$(tail -n 1 $2); [ -z \"$last\" ] || [ \"$(cat $1/log)\" -ge $last ]";
+    let counting = |again: &str| {
+        let start = format!("s=sync; if ! grep -q old log; then {again}; fi");
+        let save = "echo $i > t; $s t; mv t log; sync .; echo $i";
+        checked(check, &format!("{start}; for i in 1 2 3; do {save}; done"))
+    };
+    assert_has(&test(&counting(":"), CHECK, 0).0, &["starts over"]);
+    test(&counting("s=:"), CHECK, 1);
+    // Only a write that the first run does not make tells a recovery from the workload's own start.
+    test(&counting("rm log; sync ."), CHECK, 0);
+    test(&counting("cp log t; cat t > log; sync log"), CHECK, 3);
+}
+
+#[test]
+fn an_observer_accepts_a_workload_that_only_writes_the_same_files_again() {
+    require!(recorder());
+    let creating = |start: &str| {
+        let save = "echo data > a; sync a .; echo saved";
+        shell("grep -sx data a; true", &format!("{start}; {save}"))
+    };
+    let (text, _) = test(&creating(":"), "--observe ./show", 0);
+    assert_has(&text, &["starts over"]);
+    let recovers = creating("if [ -s a ]; then echo data > a; sync a; fi");
+    test(&recovers, "--observe ./show", 1);
+}
+
+#[test]
+fn a_text_of_ack_may_be_that_of_a_recovery() {
+    require!(recorder());
+    let check = "grep -q old $1/log && [ $(grep -c new $1/log) -ge $(grep -c saved $2) ]";
+    let tidies = format!("if [ -e t ]; then rm t; echo tidied; fi; {REPLACE}; echo saved");
+    let shell = checked(check, &tidies);
+    test(&shell, &format!("{CHECK} --ack saved --ack tidied"), 0);
+    let (text, _) = test(&shell, &format!("{CHECK} --ack saved --ack tidyed"), 3);
+    assert_has(&text, &["no line that has the text \"tidyed\""]);
+}
+
+#[test]
 fn a_sync_that_only_later_runs_omit_is_a_finding() {
     require!(recorder());
     let check = "for key in $(cat $2); do grep -qx $key $1/store/$key || exit; done";
@@ -188,10 +271,7 @@ fn a_next_run_without_a_verdict_is_in_the_report() {
         checked(COUNTS, &program)
     };
     let (text, _) = test(&once("exit 7"), CHECK, 0);
-    assert_has(
-        &text,
-        &["also fails when it is run again after a clean exit"],
-    );
+    assert_has(&text, &["refuses its own files"]);
     let refuses = "if grep -q new log && ! [ -e clean ]; then echo unclean end >&2; exit 7; fi";
     let marks = checked(
         COUNTS,

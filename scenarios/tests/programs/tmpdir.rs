@@ -60,8 +60,27 @@ fn neither_the_program_nor_a_check_finds_tmpdir_among_the_files() {
     let program = SAFE.replace("sync .", "[ \"$(ls -A)\" = f ]");
     for recorder in recorders() {
         let options = format!("--recorder {recorder} --copy f --depth 2 --require-complete");
-        let arguments = format!("{options} --observe 'find; cat f' -- {program}");
+        // Under ptrace, only the first run has its `$TMPDIR` beside the directory.
+        let runs = if recorder == "ptrace" {
+            "--no-later-saves"
+        } else {
+            ""
+        };
+        let arguments = format!("{options} {runs} --observe 'find; cat f' -- {program}");
         test(&shell, "", &arguments, 0);
+    }
+}
+
+#[test]
+fn a_written_check_judges_the_run_that_finds_a_leftover_in_tmpdir() {
+    require!(recorder());
+    let shell = shell();
+    let check = r#"for key in $(cat $2); do [ "$(cat $1/$key)" = $key ] || exit; done"#;
+    shell.script("check", &format!("#!/bin/sh\n{check}\n"));
+    for (into, status) in [(">>", 1), (">", 0)] {
+        let draft = format!("key=id$(date +%N); t=${{TMPDIR:?}}/t; echo $key {into} $t; sync $t");
+        let program = format!("sh -ec '{draft}; mv $t $key; sync $key .; echo $key'");
+        test(&shell, "", &format!("--check ./check -- {program}"), status);
     }
 }
 

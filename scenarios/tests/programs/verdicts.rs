@@ -40,7 +40,7 @@ fn a_pass_says_what_was_tried_and_what_was_not() {
     let options = "--require-complete --check ./has-a --json r.json --html r.html";
     let text = shell.text(&format!("afterimage test {options} -- {SAFE}"), 0);
     let headline = "NOTHING FOUND on ext4-ordered. 4 file operations, ";
-    assert_eq!(text.lines().count(), 6, "{text}");
+    assert_eq!(text.lines().count(), 7, "{text}");
     assert!(text.contains("after 1 of 1 printed line"), "{text}");
     assert!(text.starts_with(headline), "{text}");
     assert!(text.contains("\nNot tested: I/O errors"), "{text}");
@@ -223,7 +223,7 @@ fn only_the_command_of_an_own_unchanged_recording_is_run() {
     let other_user = "XDG_STATE_HOME=$PWD/other afterimage explore own.rec";
     shell.run_expecting(other_user, 2);
     shell.run_expecting(
-        "afterimage explore command.rec --allow-write . --check ls --integrity --trust-recording",
+        "afterimage explore command.rec --allow-write . --check ls --integrity --trust-recording --no-later-saves",
         0,
     );
     assert!(!shell.path().join("ran").exists());
