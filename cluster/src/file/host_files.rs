@@ -192,9 +192,7 @@ impl ClusterFile {
                 if is_secret {
                     self.variables.add_file(&target, &text);
                 }
-                if has_variables {
-                    self.variables.add_env_file(&target, &text);
-                }
+                self.variables.add_env_file(&target, &text);
             }
         }
         Ok(())
