@@ -16,6 +16,7 @@ mod rerun;
 mod restarts;
 mod sample;
 mod search;
+mod starts_over;
 mod transient;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -43,11 +44,10 @@ use crate::report::{LaterSaveReport, add_new};
 use crate::resume::Pass;
 use crate::tmpdir;
 use judge::{Judge, Outcome, Runs};
-use later_check::Workload;
-use rerun::{Rerunner, SavingLines, executor_of, view};
+use rerun::{Rerunner, SavingLines, after_lines, executor_of, view};
 pub(crate) use restarts::restart_beside_leftovers;
 use sample::{LastEvent, Sampled, Sampler, Tear};
-use search::{NewSaves, repeats_writes, search_next_run};
+use search::{NewSaves, search_next_run};
 use transient::Transients;
 
 const MANUAL: &str = "docs/io-errors.md#after-a-crash";
@@ -70,12 +70,11 @@ enum Untested {
     Unlike,
     #[error("a second crash in the saves that a next run repeats")]
     LikeSaves,
-    #[error("old data in a second run: the workload starts over, and saves the same again")]
-    StartsOver,
+    /// The check would reject the second run for the first run's lines, which its own have replaced.
     #[error(
-        "saving in a second run: the workload refuses its own files, even after a clean exit, and keeps their data"
+        "the first run's lines in a second one: the workload starts over, and replaces its data"
     )]
-    RunsOnce,
+    StartsOver,
 }
 
 /// Why the test ends early.
@@ -111,7 +110,6 @@ struct Tested {
     runs: Runs,
     /// With a written check, how many of its kills are done.
     checked_kills: usize,
-    workload: Workload,
     /// The kinds of crash after which a run has saved new data, and data that was there already.
     with_new_data: BTreeSet<(LastEvent, Tear)>,
     with_old_data: BTreeSet<(LastEvent, Tear)>,
@@ -351,14 +349,11 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
                     &state.crash,
                     run,
                     saves,
-                    saving_lines,
+                    saving_lines.clone(),
                     until,
                     &mut gaps,
                 )?;
-                if tested.failed.is_some() && self.starts_over(state, run)? {
-                    tested.failed = None;
-                    tested.untested.insert(Untested::StartsOver);
-                }
+                gaps.extend(self.dropped_by_restart(state, run, saving_lines)?);
             }
             let needs_repeat = !gaps.is_empty() || !acks.is_empty();
             if tested.failed.is_none() && !needs_repeat && self.checker.set_aside() == known {
@@ -377,15 +372,36 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
         Ok(self.count(state, outcome, tested))
     }
 
-    /// Whether `run` follows the exit, and only makes the first run's writes again, for the same data. Such a
-    /// workload overwrites its files on purpose, and has no recovery that the first search has not crashed.
-    fn starts_over(&self, state: &Sampled, run: &NextRun) -> Result<bool, Stop> {
-        if run.earlier_events != self.recording.events.len() || !repeats_writes(run) {
-            return Ok(false);
+    /// The gap if `run` follows the exit, and removes data although the first run has only added some. The clean
+    /// restart is the model of all other runs, so no comparison would show that loss.
+    fn dropped_by_restart(
+        &self,
+        state: &Sampled,
+        run: &NextRun,
+        saving_lines: Range<usize>,
+    ) -> Result<Option<Omission>, Stop> {
+        if run.earlier_events != self.recording.events.len() || saving_lines.len() < 2 {
+            return Ok(None);
         }
-        let (profile, exit) = (self.explore.options.profile, run.recording.events.len());
-        let end = moment(&run.recording, profile, exit).map_err(Trouble::Play)?;
-        Ok(view(self.checker, &end.disk)?.has_data_of(&view(self.checker, &state.disk)?))
+        let checker = self.checker;
+        let first = view(checker, reference(checker, saving_lines.start + 1))?;
+        let all = view(checker, &state.disk)?;
+        if first.lines_added_to(&all) > 0 || all.lines_added_to(&first) == 0 {
+            return Ok(None);
+        }
+        // By its exit, the run may have saved the same data again.
+        let mut lines = after_lines(&run.recording)
+            .into_iter()
+            .skip(run.earlier_lines());
+        let points = lines.nth(saving_lines.start).into_iter();
+        for at in points.chain([run.recording.events.len()]) {
+            let later = moment(&run.recording, self.explore.options.profile, at);
+            let later = view(checker, &later.map_err(Trouble::Play)?.disk)?;
+            if all.lines_added_to(&later) > 0 {
+                return Ok(Some(Omission::RestartDrops));
+            }
+        }
+        Ok(None)
     }
 
     fn sample(

@@ -284,6 +284,11 @@ pub(crate) enum Omission {
     )]
     SecondRunRejected,
     #[error(
+        "old data in a second run: the first run only adds data, but a restart after its clean exit removes some. If the program \
+         should keep that data, it has a bug. If the workload starts over, make it continue, or pass --no-later-saves"
+    )]
+    RestartDrops,
+    #[error(
         "saving after the kill {0}: the check rejects the next run, but not one after a clean exit. Either that run loses \
          data, or the check does not expect it. To tell, use --observe. If the program runs only once, pass --no-later-saves"
     )]
@@ -403,7 +408,7 @@ impl Omission {
             LateOutput | NoCheck | NothingToLose | IgnoresAcknowledgements | ShowsNoChange | ShowsNoLoss
             | UnshownSave(_) | ShowsNoContents | IgnoresContents | IgnoresKind(_) | IgnoresAbsence | NoLaterSave | CheckNeverSaves(_)
             | PrintsEarly | SavesAfterLastLine | SavesAfterLine | UnclearLine(_) | VanishingData(_) | NoAcknowledgement(_) | IgnoresLines
-            | IgnoresLaterAcknowledgements | UnclearLaterLine(_) => {
+            | RestartDrops | IgnoresLaterAcknowledgements | UnclearLaterLine(_) => {
                 tests_durability.then_some(GapClass::Blind)
             }
             HiddenStates { .. } | SavesElsewhere { .. } | OpensNothing { .. } | NoReference | NoOldFiles | NoOldFileChanged

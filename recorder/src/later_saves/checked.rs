@@ -1,8 +1,8 @@
 //! Crashes the program's next run in a test with a written check.
 //!
-//! Such a check may reject what any second run does. So the run after the clean exit comes first, and shows
-//! the kind of [`Workload`]. A rejected run after a kill is a finding if the runs after the *twins* of that
-//! kill pass, which have the same data. Any other failure makes the test blind.
+//! Such a check may reject what any second run does. So a rejected run is a finding only if the runs after the
+//! *twins* of its kill pass, which have the same data, or if syncs alone make the check pass. Any other failure
+//! makes the test blind.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,10 +11,11 @@ use afterimage_disk::explain::{self, CrashSpec, FindingKind};
 use afterimage_disk::explore::Level;
 use afterimage_disk::recording::{Outline, role};
 
-use super::later_check::{LaterCheck, LaterLines, Workload};
+use super::later_check::{LaterCheck, LaterLines};
 use super::rerun::{Rerunner, executor_of};
 use super::restarts::{filled_at, runnable};
-use super::search::{NewSaves, repeats_writes, search_saves};
+use super::search::{NewSaves, search_saves};
+use super::starts_over::starts_over;
 use super::transient::Transients;
 use super::{Stop, Tested, Untested};
 use crate::capture::acks::AckTexts;
@@ -72,6 +73,7 @@ pub(super) fn crash_next_runs(
             rerunner: Rerunner::new(checker, executor, recording, program, None)?,
             gaps: BTreeSet::new(),
             acks: BTreeSet::new(),
+            starts_over: tested.untested.contains(&Untested::StartsOver),
         };
         while let Some(next) = kills.get(tested.checked_kills)
             && tested.failed.is_none()
@@ -109,6 +111,8 @@ struct NextRuns<'a, 'c, 'e> {
     gaps: BTreeSet<Omission>,
     /// Their part of [`Tested::later_acks`].
     acks: BTreeSet<String>,
+    /// The run after the clean exit has shown that. A resumed search must repeat that run.
+    starts_over: bool,
 }
 
 impl NextRuns<'_, '_, '_> {
@@ -120,14 +124,14 @@ impl NextRuns<'_, '_, '_> {
         let set_aside = checker.set_aside();
         let outcome = if is_reused {
             Outcome::Passed
-        } else if next.twins.is_empty() {
-            self.after_exit(&mut tested.workload)?
         } else {
-            self.after(next.kill, tested.workload)?
+            self.after(next.kill)?
         };
-        // A resumed search learns the kind of workload only by repeating the run after the exit.
-        let shows_workload = next.twins.is_empty() && tested.workload != Workload::Continues;
-        let is_plain = self.gaps.is_empty() && self.acks.is_empty() && !shows_workload;
+        let shows_start_over = self.starts_over && next.twins.is_empty();
+        let is_plain = self.gaps.is_empty() && self.acks.is_empty() && !shows_start_over;
+        if shows_start_over && matches!(outcome, Outcome::Passed) {
+            tested.untested.insert(Untested::StartsOver);
+        }
         let has_run = matches!(outcome, Outcome::Passed | Outcome::Rejected(_));
         match outcome {
             Outcome::Passed if is_plain && checker.set_aside() == set_aside => {
@@ -135,13 +139,8 @@ impl NextRuns<'_, '_, '_> {
             }
             Outcome::Passed | Outcome::KillFails => (),
             Outcome::Rejected(run) => self.judge_rejection(next, *run, tested)?,
-            Outcome::Refused(how) => self.judge_refusal(how, tested),
+            Outcome::Refused(how) => self.judge_refusal(next, how, tested)?,
         }
-        tested.untested.extend(match tested.workload {
-            Workload::Continues => None,
-            Workload::StartsOver { .. } => Some(Untested::StartsOver),
-            Workload::Refuses => Some(Untested::RunsOnce),
-        });
         tested.reused += u64::from(is_reused);
         tested.left_out.append(&mut self.gaps);
         tested.later_acks.append(&mut self.acks);
@@ -158,7 +157,7 @@ impl NextRuns<'_, '_, '_> {
     ) -> Result<(), Stop> {
         let mut is_proved = !next.twins.is_empty() || lacks_only_syncs(&run);
         for twin in &next.twins {
-            is_proved = is_proved && matches!(self.after(*twin, tested.workload)?, Outcome::Passed);
+            is_proved = is_proved && matches!(self.after(*twin)?, Outcome::Passed);
         }
         if is_proved {
             tested.failed = Some(run);
@@ -171,51 +170,27 @@ impl NextRuns<'_, '_, '_> {
         Ok(())
     }
 
-    fn judge_refusal(&mut self, how: String, tested: &mut Tested) {
+    fn judge_refusal(
+        &mut self,
+        next: &Twins,
+        how: String,
+        tested: &mut Tested,
+    ) -> Result<(), Stop> {
         let mut known = self.checker.explore.known.clone();
         known.retain(|text| how.contains(text));
         if !known.is_empty() {
             tested.known += 1;
             tested.matched.extend(known);
-        } else if tested.workload != Workload::Refuses {
+        } else if next.twins.is_empty() {
+            return Err(Stop::LeftOut(Omission::LaterRunFails(how)));
+        } else {
             self.gaps.insert(Omission::FailsAfterKill(how));
         }
+        Ok(())
     }
 
-    fn after_exit(&mut self, workload: &mut Workload) -> Result<Outcome, Stop> {
-        let exit = self.recording.events.len();
-        let Some((run, failure)) = self.run_after(exit)? else {
-            return Ok(Outcome::KillFails);
-        };
-        let lines = run.recording.printed_bytes().split_off(run.earlier_lines());
-        let repeats_lines = !lines.is_empty() && lines == self.recording.printed_bytes();
-        *workload = match failure {
-            Some(_) => Workload::Refuses,
-            None => Workload::Continues,
-        };
-        let outcome = self.search(&run, failure, *workload)?;
-        // A workload that continues may print the same lines too, such as "saved".
-        if let (Outcome::Rejected(second), Workload::Continues) = (&outcome, *workload)
-            && repeats_lines
-            && !lacks_only_syncs(second)
-        {
-            let repeats_writes = repeats_writes(&run);
-            *workload = Workload::StartsOver { repeats_writes };
-            return self.search(&run, None, *workload);
-        }
-        Ok(outcome)
-    }
-
-    /// `at`: the number of events before the kill.
-    fn after(&mut self, at: usize, workload: Workload) -> Result<Outcome, Stop> {
-        match self.run_after(at)? {
-            Some((run, failure)) => self.search(&run, failure, workload),
-            None => Ok(Outcome::KillFails),
-        }
-    }
-
-    /// `None` if the check rejects the files of the kill itself.
-    fn run_after(&mut self, at: usize) -> Result<Option<(NextRun, Option<String>)>, Stop> {
+    /// `at`: the number of events before the kill. A run that fails is searched too, because it may do harm first.
+    fn after(&mut self, at: usize) -> Result<Outcome, Stop> {
         let checker = self.checker;
         let profile = checker.explore.options.profile;
         let killed = moment(self.recording, profile, at).map_err(Trouble::Play)?;
@@ -224,29 +199,36 @@ impl NextRuns<'_, '_, '_> {
         match checker.conclude(&killed.disk, of_kill)? {
             explain::Verdict::Pass => (),
             explain::Verdict::Stopped => return Err(Stop::OutOfTime),
-            _ => return Ok(None),
+            _ => return Ok(Outcome::KillFails),
         }
         let (run, failure) = self.rerunner.after_kill(&killed)?;
         (self.acks).extend(AckTexts::only_later(self.recording, &run.recording));
-        Ok(Some((run, failure)))
+        let mut rejected = self.search(&run)?;
+        if at == self.recording.events.len()
+            && !self.starts_over
+            && rejected.as_ref().is_some_and(|run| !lacks_only_syncs(run))
+            && starts_over(self.recording, &run, profile).map_err(Trouble::Play)?
+        {
+            self.starts_over = true;
+            rejected = self.search(&run)?;
+        }
+        Ok(match (rejected, failure) {
+            (Some(run), _) => Outcome::Rejected(Box::new(run)),
+            (None, Some(how)) => Outcome::Refused(how),
+            (None, None) => Outcome::Passed,
+        })
     }
 
-    /// A run that fails is searched too, because it may do harm first.
-    fn search(
-        &mut self,
-        run: &NextRun,
-        failure: Option<String>,
-        workload: Workload,
-    ) -> Result<Outcome, Stop> {
+    fn search(&mut self, run: &NextRun) -> Result<Option<Recovery>, Stop> {
         let (checker, recording, gaps) = (self.checker, self.recording, &mut self.gaps);
         let crash = CrashSpec::kill(checker.explore.options.profile, run.earlier_events);
         let mut search = |lines: Vec<usize>| {
-            let check = LaterCheck::new(checker, recording, run, lines, workload);
+            let check = LaterCheck::new(checker, recording, run, lines, self.starts_over);
             search_saves(checker, &crash, run, NewSaves::of(run), &check, gaps)
         };
         let lines = LaterLines::of(recording, run);
         if let Some(failed) = search(lines.acknowledgements.clone())? {
-            return Ok(Outcome::Rejected(Box::new(failed)));
+            return Ok(Some(failed));
         }
         if let Some(unclear) = lines.unclear.first() {
             let mut all = [&lines.acknowledgements[..], &lines.unclear].concat();
@@ -257,7 +239,7 @@ impl NextRuns<'_, '_, '_> {
                 gaps.insert(Omission::UnclearLaterLine(format!("{line:?}")));
             }
         }
-        Ok(failure.map_or(Outcome::Passed, Outcome::Refused))
+        Ok(None)
     }
 }
 

@@ -59,30 +59,16 @@ fn changes_files(op: &Op) -> bool {
     )
 }
 
-/// How a next run relates to the data that it finds.
-#[derive(Clone, Copy, Default, PartialEq)]
-pub(super) enum Workload {
-    /// Its saves add to those of the first run.
-    #[default]
-    Continues,
-    /// It prints the first run's lines again, and its saves take the place of all earlier ones.
-    StartsOver {
-        /// It makes the first run's writes and no others, so none of them is that of a recovery.
-        repeats_writes: bool,
-    },
-    /// It fails if it finds the files of a whole first run.
-    Refuses,
-}
-
 pub(super) struct LaterCheck<'a, 'c> {
     first: &'a Checker<'c>,
-    workload: Workload,
     earlier_lines: usize,
     /// The kill has prevented a line of the first run.
     has_interrupted_line: bool,
     /// The next run's acknowledgements, and their indexes among the lines of both runs.
     lines: Vec<Vec<u8>>,
     indexes: Vec<usize>,
+    /// The next run's saves take the place of the first run's.
+    starts_over: bool,
 }
 
 impl<'a, 'c> LaterCheck<'a, 'c> {
@@ -91,38 +77,39 @@ impl<'a, 'c> LaterCheck<'a, 'c> {
         recording: &Recording,
         run: &NextRun,
         indexes: Vec<usize>,
-        workload: Workload,
+        starts_over: bool,
     ) -> Self {
         let all = run.recording.printed_bytes().into_iter().enumerate();
         let taken = all.filter(|(index, _)| indexes.binary_search(index).is_ok());
         LaterCheck {
             first,
-            workload,
             earlier_lines: run.earlier_lines(),
             has_interrupted_line: run.earlier_lines() < recording.printed().count(),
             lines: taken.map(|(_, bytes)| bytes).collect(),
             indexes,
+            starts_over,
         }
     }
 
-    /// The lines that a state may stand for, once both runs together have printed `count`.
+    /// The lines that a state may stand for, once both runs together have printed `count`. A save may have
+    /// happened without its line, and a check that knows one run permits that only for the line that it expects
+    /// next. One more line asks for more data, so that hides no loss.
     fn readings(&self, count: usize) -> Vec<Acks<'_>> {
         let first = count.min(self.earlier_lines);
         let later = &self.lines[..count - first];
         let mut readings = vec![Acks { first, later }];
-        if first < self.earlier_lines {
-            return readings;
-        }
-        // The interrupted save may have happened, and a check may permit only one save without a line.
-        if self.has_interrupted_line {
-            let first = first + 1;
-            readings.push(Acks { first, later });
-        }
-        // A recovery must keep the old data until there is a new save.
-        if let Workload::StartsOver { repeats_writes } = self.workload
-            && let Some(later) = self.lines.get(..later.len().max((!repeats_writes).into()))
-        {
-            readings.push(Acks { first: 0, later });
+        if first == self.earlier_lines {
+            if self.has_interrupted_line {
+                let first = first + 1;
+                readings.push(Acks { first, later });
+            }
+            readings.extend((self.lines.get(..=later.len())).map(|later| Acks { first, later }));
+            // Even then, the old data must stay until there is a new save.
+            let own = self
+                .lines
+                .get(..later.len().max(1))
+                .filter(|_| self.starts_over);
+            readings.extend(own.map(|later| Acks { first: 0, later }));
         }
         readings
     }

@@ -365,7 +365,7 @@ struct Left {
 }
 
 /// The number of events up to each printed line, that line included.
-fn after_lines(recording: &Recording) -> Vec<usize> {
+pub(super) fn after_lines(recording: &Recording) -> Vec<usize> {
     let events = recording.events.iter().enumerate();
     let prints = events.filter(|(_, event)| event.op.is_print());
     prints.map(|(index, _)| index + 1).collect()

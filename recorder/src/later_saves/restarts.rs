@@ -137,7 +137,7 @@ pub(crate) fn restart_beside_leftovers(
             Outcome::Stops(message) | Outcome::Fails(message) | Outcome::Skips(message) => {
                 Some(Omission::FailsBesideLeftovers { names, message })
             }
-            // The report of a written check says that it tests no save after a crash.
+            // With a written check, `checked` has the gap of a program that fails in its next run.
             Outcome::StopsAnyway(_) | Outcome::CannotRun(_)
                 if !is_old_or_new && !leftover.has_lock() =>
             {

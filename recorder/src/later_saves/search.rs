@@ -10,7 +10,6 @@ use afterimage_disk::recording::{Outline, role};
 use super::Stop;
 use crate::check::{Checker, NextRun, NextRunCheck, UnreadWrites};
 use crate::omission::Omission;
-use crate::recording::Op;
 use crate::recovery::{Continued, Recovery, SecondRun};
 
 /// Returns the run with its findings if it has any, and adds its gaps to `left_out`. `saving_lines`: the
@@ -54,16 +53,6 @@ pub(super) fn search_saves(
         left_out.extend(searched.gaps);
     }
     Ok(None)
-}
-
-/// Whether both runs write to like files in the same order. The bytes may have times or random IDs.
-pub(super) fn repeats_writes(run: &NextRun) -> bool {
-    let (events, outline) = (&run.recording.events, Outline::of(&run.recording));
-    let written = |part: Range<usize>| {
-        let writes = part.filter(|event| matches!(events[*event].op, Op::Write { .. }));
-        writes.map(|event| role(&outline.steps[event].path))
-    };
-    written(0..run.earlier_events).eq(written(run.earlier_events..events.len()))
 }
 
 /// The events to crash. A *save* is the operations up to an acknowledgement or the exit. The first of each

@@ -389,7 +389,7 @@ fn a_report_without_classes_passes_only_if_it_has_no_gap() {
 #[test]
 fn a_blind_closure_fails_its_test() {
     require!(recorder());
-    let test = Test::new(["sh", "-c", "echo 1 > f; sync f .; echo saved"]);
+    let test = Test::new(["sh", "-c", "echo 1 1<> f; sync f .; echo saved"]);
     let (report, text) = test.clone().check(|_, _| Ok(())).report().unwrap();
     assert_eq!(report.outcome(false), TestOutcome::Inconclusive, "{text}");
     assert!(
@@ -663,5 +663,5 @@ fn a_check_must_verify_more_than_that_each_file_exists() {
     assert_sees(&shell, &options("cat a b 2>&-; :"), replaces);
     assert_sees(&shell, &options("ls a b 2>&-; :"), marks);
     write("grep $key");
-    assert_sees(&shell, "--check ./check", program);
+    assert_sees(&shell, "--check ./check --no-later-saves", program);
 }

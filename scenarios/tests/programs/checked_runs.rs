@@ -132,7 +132,7 @@ fn a_check_that_knows_only_one_run_raises_no_alarm() {
     let at_most_one = "[ $(grep -c new $1/log) -le $(($(wc -l < $2) + 1)) ]";
     let program = format!("{REPLACE}; echo saved");
     let strict = checked(&format!("{COUNTS} && {at_most_one}"), &program);
-    assert_has(&test(&strict, CHECK, 0).0, &["!starts over"]);
+    test(&strict, CHECK, 0);
     let one_line = checked(
         &format!("{COUNTS} && [ $(wc -l < $2) -le 1 ] && ! grep -zq 'new.new' $1/log"),
         &program,
@@ -174,8 +174,9 @@ fn the_run_after_the_clean_exit_is_crashed() {
     let check = "for key in $(cat $2); do grep -qx $key $1/log || exit; done";
     // Each kill that leaves something of its own lies in the first save.
     let opening = |again: &str, key: &str| {
-        let start = format!("into=log; if grep -q id log; then {again}; fi");
-        let save = "{ cat $into; echo $key; } > t; sync t; mv t $into; sync .; echo $key";
+        let start = format!("into=log; from=log; if grep -q id log; then {again}; fi");
+        let save =
+            "{ cat $from; echo $key; } > t; sync t; mv t $into; sync .; echo $key; from=$into";
         let shell = checked(
             check,
             &format!("{start}; for i in 1 2; do key={key}; {save}; done"),
@@ -186,12 +187,14 @@ fn the_run_after_the_clean_exit_is_crashed() {
     let new_key = "id$(date +%N)";
     let in_place = "data=$(cat log); echo \"$data\" > log; sync log";
     let wipe = "echo old > t; sync t; mv t log; sync .";
+    let forgets = "from=/dev/null";
     let elsewhere = "into=other; : > other; sync .";
     for (again, key) in [
         (in_place, new_key),
         (elsewhere, new_key),
         (wipe, new_key),
         (wipe, "id$i"),
+        (forgets, "id$i"),
         (&format!("{wipe}; exit 7"), new_key),
     ] {
         let (text, _) = test(&opening(again, key), CHECK, 3);
@@ -199,10 +202,9 @@ fn the_run_after_the_clean_exit_is_crashed() {
     }
     test(&opening(in_place, new_key), "--observe ./show", 1);
     test(&opening(":", new_key), "--observe ./show", 0);
-    let (text, _) = test(&opening(":", new_key), CHECK, 0);
-    assert_has(&text, &["!starts over", "!refuses its own"]);
-    let (text, _) = test(&opening("exit 7", new_key), CHECK, 0);
-    assert_has(&text, &["refuses its own files"]);
+    test(&opening(":", new_key), CHECK, 0);
+    let (text, _) = test(&opening(forgets, new_key), "--observe ./show", 3);
+    assert_has(&text, &["the first run only adds data"]);
     // Only the run after a kill loses data, and its refusal is no excuse.
     let refuses = format!("[ ! -e busy ] || {{ {wipe}; }}; echo refused >&2; exit 7");
     let shell = opening(&refuses, "id$i");
@@ -211,32 +213,33 @@ fn the_run_after_the_clean_exit_is_crashed() {
 }
 
 #[test]
-fn a_workload_that_starts_over_is_judged_by_its_new_lines() {
+fn a_workload_may_start_over_if_each_save_replaces_the_last() {
     require!(recorder());
-    let check = "last=$(tail -n 1 $2); [ -z \"$last\" ] || [ \"$(cat $1/log)\" -ge $last ]";
+    let check = "[ ! -s $2 ] || [ \"$(cat $1/log)\" -ge $(wc -l < $2) ]";
     let counting = |again: &str| {
         let start = format!("s=sync; if ! grep -q old log; then {again}; fi");
         let save = "echo $i > t; $s t; mv t log; sync .; echo $i";
         checked(check, &format!("{start}; for i in 1 2 3; do {save}; done"))
     };
     assert_has(&test(&counting(":"), CHECK, 0).0, &["starts over"]);
+    test(&counting(":"), "--observe 'cat log'", 0);
     test(&counting("s=:"), CHECK, 1);
-    // Only a write that the first run does not make tells a recovery from the workload's own start.
-    test(&counting("rm log; sync ."), CHECK, 0);
+    test(&counting("rm log; sync ."), CHECK, 3);
     test(&counting("cp log t; cat t > log; sync log"), CHECK, 3);
 }
 
 #[test]
-fn an_observer_accepts_a_workload_that_only_writes_the_same_files_again() {
+fn a_new_file_that_the_second_run_overwrites_is_no_pass() {
     require!(recorder());
-    let creating = |start: &str| {
-        let save = "echo data > a; sync a .; echo saved";
-        shell("grep -sx data a; true", &format!("{start}; {save}"))
-    };
-    let (text, _) = test(&creating(":"), "--observe ./show", 0);
-    assert_has(&text, &["starts over"]);
-    let recovers = creating("if [ -s a ]; then echo data > a; sync a; fi");
-    test(&recovers, "--observe ./show", 1);
+    let check = "[ ! -s $2 ] || grep -qx data $1/a";
+    for (save, statuses) in [
+        ("echo data > a; sync a .", [3, 1]),
+        ("echo data > t; sync t; mv t a; sync .", [0, 0]),
+    ] {
+        let shell = checked(check, &format!("{save}; echo saved"));
+        test(&shell, CHECK, statuses[0]);
+        test(&shell, "--observe 'grep -sx data a; true'", statuses[1]);
+    }
 }
 
 #[test]
@@ -270,8 +273,9 @@ fn a_next_run_without_a_verdict_is_in_the_report() {
         let program = format!("if grep -q new log; then {again}; fi; {REPLACE}; echo saved");
         checked(COUNTS, &program)
     };
-    let (text, _) = test(&once("exit 7"), CHECK, 0);
-    assert_has(&text, &["refuses its own files"]);
+    let (text, _) = test(&once("exit 7"), CHECK, 3);
+    assert_has(&text, &["run again on undamaged files"]);
+    test(&once("exit 7"), &format!("{CHECK} --no-later-saves"), 0);
     let refuses = "if grep -q new log && ! [ -e clean ]; then echo unclean end >&2; exit 7; fi";
     let marks = checked(
         COUNTS,

@@ -156,7 +156,7 @@ fn a_fix_names_each_file_and_each_repeat() {
 #[test]
 fn a_sync_beside_a_rewrite_has_the_deadline_that_was_verified() {
     require!(recorder());
-    let check = r#"--check 'cd "$1"; grep -q "[14]" f && { test -e n || test -e g; }; exit $?; :'"#;
+    let check = r#"--no-later-saves --check 'cd "$1"; grep -q "[14]" f && { test -e n || test -e g; }; exit $?; :'"#;
     follow(
         check,
         "ln g n; : > f; rm g; echo 4 >> f",

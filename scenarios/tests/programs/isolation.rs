@@ -49,7 +49,7 @@ fn absolute_paths_and_links_lead_to_the_state() {
     shell.run_expecting("afterimage record -o safe.rec -- ./link sync", 0);
     shell.run_expecting("afterimage record -o unsafe.rec -- ./link :", 0);
     for check in ["--check ./check", "--server ./serve"] {
-        let options = format!("{check} {QUICK} --jobs 2 --json -");
+        let options = format!("{check} {QUICK} --no-later-saves --jobs 2 --json -");
         let safe = shell.json(&format!("afterimage explore safe.rec {options}"), 0);
         assert_eq!(safe["warnings"], json!([]));
         assert!(!notes(&safe).contains("namespace"), "{safe}");
@@ -265,7 +265,7 @@ fn an_ordinary_user_stays_who_it_is() {
                    exec setpriv --reuid 65534 --regid 65534 --clear-groups /proc/self/fd/3 \"$@\"\n";
     shell.script("as-user", as_user);
     let options = "--private-network --allow-write . --check 'id -u > user; ./check' --json -";
-    let options = format!("--trust-recording {options}");
+    let options = format!("--trust-recording --no-later-saves {options}");
     let report = shell.json(&format!("./as-user afterimage explore a.rec {options}"), 0);
     assert!(!notes(&report).contains("namespace"), "{report}");
     let own = String::from_utf8(shell.run("id -u").stdout).expect("text");

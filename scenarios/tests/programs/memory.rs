@@ -68,7 +68,7 @@ fn a_search_after_write_back_is_incomplete() {
     let shell = Shell::new();
     let program = "sh -c 'head -c 4K /dev/zero > a; head -c 4K /dev/zero >> a; echo 1 > b; sync a b .; echo ok'";
     shell.script("has-b", "#!/bin/sh\n[ ! -s $2 ] || grep -q 1 $1/b\n");
-    let options = "--require-complete --profile ext4 --level 1 --check ./has-b";
+    let options = "--require-complete --profile ext4 --level 1 --no-later-saves --check ./has-b";
     shell.test(options, program, 0);
     let report = shell.test(&format!("{options} --max-unsynced 4K"), program, 3);
     let left_out = report["coverage"]["left_out"].to_string();

@@ -322,7 +322,8 @@ fn the_stacks_of_the_setup_are_not_named() {
 #[test]
 fn known_still_takes_a_difference_in_one_line() {
     require!(recorder());
-    let options = "--setup 'echo 1 > a' --observe 'cat a' --known 'at the start: -[1]'";
+    let options =
+        "--setup 'echo 1 > a' --observe 'cat a' --known 'at the start: -[1]' --no-later-saves";
     assert_ne!(
         shell().test(options, "sh -c 'echo 2 > a'", 0)["set_aside"],
         0

@@ -173,7 +173,7 @@ fn a_stale_lock_passes_only_if_the_user_says_so() {
         report["notes"].to_string().contains("keep the old files"),
         "{report}"
     );
-    test(WITHOUT_OBSERVER[0], &once("scratch"), "rmdir $lock", 0);
+    test(WITHOUT_OBSERVER[0], &once("scratch"), "rmdir $lock", 3);
     test(WITHOUT_OBSERVER[0], &once("app.lock"), "rmdir $lock", 3);
     let empties = once("scratch").replace("|| exit", "|| { : > log; exit 1; }");
     test("--old-or-new", &empties, "rmdir $lock", 3);

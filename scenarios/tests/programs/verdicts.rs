@@ -10,7 +10,7 @@ use super::Shell;
 use crate::machine::recorder;
 
 /// One acknowledged write, with and without its syncs.
-const SAFE: &str = "sh -c 'echo 1 > a; sync a .; echo saved'";
+const SAFE: &str = "sh -c 'echo 1 1<> a; sync a .; echo saved'";
 const UNSAFE: &str = "sh -c 'echo 1 > a; echo saved'";
 const HAS_A: &str = "#!/bin/sh\n[ ! -s \"$2\" ] || grep -qs 1 \"$1/a\"\n";
 
@@ -40,7 +40,7 @@ fn a_pass_says_what_was_tried_and_what_was_not() {
     let options = "--require-complete --check ./has-a --json r.json --html r.html";
     let text = shell.text(&format!("afterimage test {options} -- {SAFE}"), 0);
     let headline = "NOTHING FOUND on ext4-ordered. 4 file operations, ";
-    assert_eq!(text.lines().count(), 7, "{text}");
+    assert_eq!(text.lines().count(), 6, "{text}");
     assert!(text.contains("after 1 of 1 printed line"), "{text}");
     assert!(text.starts_with(headline), "{text}");
     assert!(text.contains("\nNot tested: I/O errors"), "{text}");
