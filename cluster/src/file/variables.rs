@@ -137,6 +137,13 @@ impl VariableValues {
                 self.add_masks(&name, &definition.value, &shown);
             }
         }
+        // Other formats take a `$` as it stands.
+        for (name, value) in text.lines().filter_map(|line| line.split_once(['=', ':'])) {
+            let [name, value] = [name, value].map(|it| it.trim().trim_matches(['"', '\'', ',']));
+            if is_secret(name) && value.contains('$') {
+                self.add_masks(name, value, &shown);
+            }
+        }
         self.hide(secret_parts(text), &shown);
     }
 

@@ -48,17 +48,22 @@ fn a_listed_secret_is_masked_without_a_mount() {
         let output = shell.sh("afterimage cluster a.toml --seeds 1 --no-shrink", 3);
         assert!(output.contains(shown), "{output}");
     }
-    shell.put("credentials", "DB_PASSWORD=made?up-password\n");
-    let prints = "[[node]]\ncommand = 'echo got $(cut -d = -f 2 credentials); exit 1'";
-    shell.put(
-        "a.toml",
-        &format!("version = 1\nsecrets = ['credentials']\n{prints}\n"),
-    );
-    let output = shell.sh("afterimage cluster a.toml --seeds 1 --no-shrink", 3);
-    assert!(
-        output.contains("got {") && !output.contains("made?"),
-        "{output}"
-    );
+    for line in [
+        "DB_PASSWORD=made?up-password",
+        "password = made?up$password",
+    ] {
+        shell.put("credentials", &format!("{line}\n"));
+        let prints = "[[node]]\ncommand = 'echo got $(cut -d = -f 2 credentials); exit 1'";
+        shell.put(
+            "a.toml",
+            &format!("version = 1\nsecrets = ['credentials']\n{prints}\n"),
+        );
+        let output = shell.sh("afterimage cluster a.toml --seeds 1 --no-shrink", 3);
+        assert!(
+            output.contains("got {") && !output.contains("made?") && !output.contains("$password"),
+            "{output}"
+        );
+    }
     shell.put(
         "a.toml",
         &format!("version = 1\nsecrets = ['pw']\n{node}\n"),
