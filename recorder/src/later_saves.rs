@@ -9,6 +9,7 @@
 
 mod checked;
 mod describe;
+mod growth;
 mod judge;
 mod later_check;
 mod leftovers;
@@ -16,7 +17,6 @@ mod rerun;
 mod restarts;
 mod sample;
 mod search;
-mod starts_over;
 mod transient;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -43,6 +43,7 @@ use crate::recovery::Recovery;
 use crate::report::{LaterSaveReport, add_new};
 use crate::resume::Pass;
 use crate::tmpdir;
+use growth::Words;
 use judge::{Judge, Outcome, Runs};
 use rerun::{Rerunner, SavingLines, after_lines, executor_of, view};
 pub(crate) use restarts::restart_beside_leftovers;
@@ -372,7 +373,7 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
         Ok(self.count(state, outcome, tested))
     }
 
-    /// The gap if `run` follows the exit, and removes data although the first run has only added some. The clean
+    /// The gap if `run` follows the exit, and has less data although the first run's saves have added up. The clean
     /// restart is the model of all other runs, so no comparison would show that loss.
     fn dropped_by_restart(
         &self,
@@ -384,20 +385,24 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
             return Ok(None);
         }
         let checker = self.checker;
-        let first = view(checker, reference(checker, saving_lines.start + 1))?;
-        let all = view(checker, &state.disk)?;
-        if first.lines_added_to(&all) > 0 || all.lines_added_to(&first) == 0 {
+        let words = |disk: &SimFs| -> Result<_, Stop> {
+            Ok(view(checker, disk)?.text().as_deref().map(Words::of))
+        };
+        let early = words(reference(checker, saving_lines.start + 1))?;
+        let Some((_, all)) =
+            (early.zip(words(&state.disk)?)).filter(|(early, all)| all.add_to(early))
+        else {
             return Ok(None);
-        }
-        // By its exit, the run may have saved the same data again.
-        let mut lines = after_lines(&run.recording)
-            .into_iter()
-            .skip(run.earlier_lines());
-        let points = lines.nth(saving_lines.start).into_iter();
-        for at in points.chain([run.recording.events.len()]) {
+        };
+        // By its exit, the run may have saved as much again. A recovery prints first, so lines count from the end.
+        let lines = after_lines(&run.recording).split_off(run.earlier_lines());
+        let from_end = run.earlier_lines() - saving_lines.start - 1;
+        let first_save = lines.into_iter().nth_back(from_end);
+        for at in first_save.into_iter().chain([run.recording.events.len()]) {
             let later = moment(&run.recording, self.explore.options.profile, at);
-            let later = view(checker, &later.map_err(Trouble::Play)?.disk)?;
-            if all.lines_added_to(&later) > 0 {
+            if words(&later.map_err(Trouble::Play)?.disk)?
+                .is_some_and(|later| later.count < all.count)
+            {
                 return Ok(Some(Omission::RestartDrops));
             }
         }

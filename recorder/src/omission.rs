@@ -284,7 +284,7 @@ pub(crate) enum Omission {
     )]
     SecondRunRejected,
     #[error(
-        "old data in a second run: the first run only adds data, but a restart after its clean exit removes some. If the program \
+        "old data in a second run: the saves of the first run add up, but a restart after its clean exit has less data. If the program \
          should keep that data, it has a bug. If the workload starts over, make it continue, or pass --no-later-saves"
     )]
     RestartDrops,

@@ -11,11 +11,11 @@ use afterimage_disk::explain::{self, CrashSpec, FindingKind};
 use afterimage_disk::explore::Level;
 use afterimage_disk::recording::{Outline, role};
 
+use super::growth::starts_over;
 use super::later_check::{LaterCheck, LaterLines};
 use super::rerun::{Rerunner, executor_of};
 use super::restarts::{filled_at, runnable};
 use super::search::{NewSaves, search_saves};
-use super::starts_over::starts_over;
 use super::transient::Transients;
 use super::{Stop, Tested, Untested};
 use crate::capture::acks::AckTexts;

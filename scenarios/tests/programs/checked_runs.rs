@@ -204,7 +204,7 @@ fn the_run_after_the_clean_exit_is_crashed() {
     test(&opening(":", new_key), "--observe ./show", 0);
     test(&opening(":", new_key), CHECK, 0);
     let (text, _) = test(&opening(forgets, new_key), "--observe ./show", 3);
-    assert_has(&text, &["the first run only adds data"]);
+    assert_has(&text, &["the saves of the first run add up"]);
     // Only the run after a kill loses data, and its refusal is no excuse.
     let refuses = format!("[ ! -e busy ] || {{ {wipe}; }}; echo refused >&2; exit 7");
     let shell = opening(&refuses, "id$i");
@@ -226,6 +226,27 @@ fn a_workload_may_start_over_if_each_save_replaces_the_last() {
     test(&counting("s=:"), CHECK, 1);
     test(&counting("rm log; sync ."), CHECK, 3);
     test(&counting("cp log t; cat t > log; sync log"), CHECK, 3);
+}
+
+#[test]
+fn a_count_does_not_hide_that_a_store_forgets_its_records() {
+    require!(recorder());
+    let adding = |load: &str, key: &str, saves: &str| {
+        let save = "echo $all $(echo $all | wc -w) > t; sync t; mv t db; sync .; echo saved";
+        let program = format!("{load}; for i in {saves}; do all=\"$all {key}\"; {save}; done");
+        checked(
+            "[ $(grep -so id $1/db | wc -l) -ge $(wc -l < $2) ]",
+            &program,
+        )
+    };
+    let (loads, new_key) = ("all=$(grep -so 'id[0-9]*' db || :)", "id$(date +%N)");
+    let observe = "--observe 'grep -sa id db; true'";
+    for (key, saves) in [(new_key, "1 2"), ("id$i", "1 2"), (new_key, "1")] {
+        test(&adding(":", key, saves), CHECK, 3);
+        test(&adding(loads, key, saves), CHECK, 0);
+    }
+    test(&adding(":", new_key, "1 2"), observe, 3);
+    test(&adding(loads, new_key, "1 2"), observe, 0);
 }
 
 #[test]
