@@ -11,6 +11,10 @@ use crate::shell::{Shell, root};
 /// I/O error leaves. `$old` and `$new` are `d` before and after the command, and `$done` is not empty
 /// once the command has succeeded.
 fn survives(shell: &Shell, command: &str, check: &str) {
+    survives_with("", shell, command, check);
+}
+
+fn survives_with(options: &str, shell: &Shell, command: &str, check: &str) {
     let home = shell.path("");
     let home = home.display();
     shell.put(
@@ -29,7 +33,7 @@ fn survives(shell: &Shell, command: &str, check: &str) {
     let text = shell.sh(
         &format!(
             "afterimage test --faults all --profile posix-worst --time 30m --json report --copy d \
-             --check 'sh {home}/check' -- sh {home}/program"
+             {options} --check 'sh {home}/check' -- sh {home}/program"
         ),
         0,
     );
@@ -78,7 +82,9 @@ fn a_corpus_loses_no_plan_and_a_report_is_whole() {
         "d/c/dense/00000000000000ff.plan",
         &format!("# corpus 1\n{PLAN}"),
     );
-    survives(
+    // A second search adds other plans, which the check does not know.
+    survives_with(
+        "--no-later-saves",
         &shell,
         "afterimage run --corpus c --seeds 1 --out . --json report",
         r#"grep -q '@200 kill n1' c/dense/*
