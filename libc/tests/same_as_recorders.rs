@@ -95,7 +95,9 @@ fn recorded_by(backend: Backend) {
     ));
     let (_dir, command) = require!(calling_test());
     for (name, is_durable, _) in PROGRAMS {
+        // A second run would empty the file, and the other two ways have none.
         let test = Test::new(&command)
+            .no_later_saves()
             .recorder(backend)
             .env("RECORDED_PROGRAM", name)
             .jobs(1)
