@@ -358,7 +358,7 @@ fn a_test_runs_a_command_as_its_check() {
     let test = |script| Test::new(["sh", "-c", script]).private_network();
     let check = r#"[ ! -s "$2" ] || grep -qs 1 "$1/a" #"#;
     let passes = |script| test(script).check_command(check).run().unwrap().0;
-    assert!(passes("echo 1 > a; sync a .; echo saved"));
+    assert!(passes("echo 1 1<> a; sync a .; echo saved"));
     assert!(!passes("echo 1 > a; echo saved"));
 }
 

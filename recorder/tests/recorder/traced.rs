@@ -317,7 +317,7 @@ fn an_ordinary_user_without_fuse_gets_ptrace() {
         let test = test.check_command(r#"[ ! -s "$2" ] || grep -qs 1 "$1/a" #"#);
         test.jobs(1).verbose().run().unwrap()
     };
-    let (passed, output) = test("echo 1 > a; sync a .; echo saved");
+    let (passed, output) = test("echo 1 1<> a; sync a .; echo saved");
     assert!(
         passed && output.contains("recorded with ptrace, because FUSE"),
         "{output}"
