@@ -11,6 +11,7 @@ mod calls;
 mod contents;
 mod effects;
 mod holders;
+mod listing;
 mod mirror;
 mod tracer;
 mod transfers;

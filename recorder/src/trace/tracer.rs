@@ -10,11 +10,13 @@ use rustix::process::{Pid, Signal, WaitStatus, kill_process};
 use super::Shared;
 use super::calls::{Action, Decoder, Operation};
 use super::effects::Start;
+use super::listing::hide_tmpdir;
 use crate::capture::affinity::Affinity;
 use crate::capture::log;
-use crate::lock;
+use crate::capture::tree::ROOT;
 use crate::ptrace::{self, Registers, Stop, unless_gone};
 use crate::sandbox::Sandbox;
+use crate::{lock, tmpdir};
 
 pub struct Tracer {
     shared: Arc<Shared>,
@@ -44,6 +46,8 @@ enum Running {
     /// The call must not run, so its arguments were made invalid. When it returns, the thread gets
     /// its registers back, with this result.
     Answered(Box<Registers>, i64),
+    /// The call reads a directory into the buffer at this address.
+    Listing(u64),
     Operation {
         operation: Box<Operation>,
         by: log::Caller,
@@ -159,6 +163,10 @@ impl Tracer {
 
     /// A thread begins a system call.
     fn enter(&mut self, thread: Pid, call: Call) -> io::Result<()> {
+        if call.number == libc::SYS_getdents64 && self.has_tmpdir() {
+            self.thread(thread).call = Some(Running::Listing(call.args[1]));
+            return self.resume(thread, 0);
+        }
         if !filter::matters(call, self.with_reads) {
             return self.resume(thread, 0);
         }
@@ -240,6 +248,12 @@ impl Tracer {
         self.resume(thread, 0)
     }
 
+    fn has_tmpdir(&self) -> bool {
+        let current = lock(&self.shared.current);
+        let tree = current.as_ref().map(|(_, mirror)| &mirror.tree);
+        tree.is_some_and(|tree| tree.lookup(ROOT, tmpdir::NAME.as_ref()).is_ok())
+    }
+
     fn answer(&mut self, thread: Pid, result: i64) -> io::Result<()> {
         // No address, descriptor or process. To `kill`, -1 would mean all processes.
         const INVALID: u64 = !(1 << 31);
@@ -257,6 +271,12 @@ impl Tracer {
             None => (),
             Some(Running::Answered(registers, result)) => {
                 registers.with_result(result).set(thread)?;
+            }
+            Some(Running::Listing(buffer)) => {
+                if let Ok(len) = usize::try_from(result) {
+                    let len = hide_tmpdir(&Caller::new(thread.as_raw_pid() as u32), buffer, len)?;
+                    Registers::of(thread)?.with_result(len as i64).set(thread)?;
+                }
             }
             Some(Running::Operation {
                 operation,

@@ -60,13 +60,7 @@ fn neither_the_program_nor_a_check_finds_tmpdir_among_the_files() {
     let program = SAFE.replace("sync .", "[ \"$(ls -A)\" = f ]");
     for recorder in recorders() {
         let options = format!("--recorder {recorder} --copy f --depth 2 --require-complete");
-        // Under ptrace, only the first run has its `$TMPDIR` beside the directory.
-        let runs = if recorder == "ptrace" {
-            "--no-later-saves"
-        } else {
-            ""
-        };
-        let arguments = format!("{options} {runs} --observe 'find; cat f' -- {program}");
+        let arguments = format!("{options} --observe 'find; cat f' -- {program}");
         test(&shell, "", &arguments, 0);
     }
 }
