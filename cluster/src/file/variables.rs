@@ -132,15 +132,14 @@ impl VariableValues {
         let definitions = Variables::new(BTreeMap::new())
             .read_file(text)
             .unwrap_or_default();
-        for (name, definition) in definitions {
-            if is_secret(&name) && !["true", "false"].contains(&&*definition.value) {
-                self.add_masks(&name, &definition.value, &shown);
-            }
-        }
-        // Other formats take a `$` as it stands.
-        for (name, value) in text.lines().filter_map(|line| line.split_once(['=', ':'])) {
-            let [name, value] = [name, value].map(|it| it.trim().trim_matches(['"', '\'', ',']));
-            if is_secret(name) && value.contains('$') {
+        let expanded = (definitions.iter()).map(|(name, found)| (&**name, &*found.value));
+        // Other readers take a value as it stands, such as one with a `$`.
+        let pairs = text.lines().filter_map(|line| line.split_once(['=', ':']));
+        let pairs = pairs.filter(|(name, _)| !name.trim_start().starts_with('#'));
+        let as_written =
+            pairs.map(|(name, value)| (name, value.trim().trim_matches(['"', '\'', ','])));
+        for (name, value) in expanded.chain(as_written) {
+            if is_secret(name) && !["true", "false"].contains(&value) {
                 self.add_masks(name, value, &shown);
             }
         }
