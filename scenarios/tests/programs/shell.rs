@@ -72,6 +72,7 @@ impl Shell {
             .current_dir(self.path())
             .env_remove("CARGO") // Otherwise its reports would suggest cargo commands.
             .env_remove(crate::shell::LIBRARY_PATH)
+            .env_remove(crate::shell::LOCALE)
             .env("XDG_STATE_HOME", self.path().join("state"))
             .stdin(Stdio::null())
             .output()

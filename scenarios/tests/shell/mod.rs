@@ -12,6 +12,8 @@ use tempfile::TempDir;
 /// Cargo lists many directories here. Each program that a check starts would search them all, and
 /// the sandbox holds up each of those lookups.
 pub const LIBRARY_PATH: &str = "LD_LIBRARY_PATH";
+/// With a locale, each of those programs looks up a dozen more files.
+pub const LOCALE: &str = "LANG";
 
 /// A temporary working directory, so that each test has its own `target/afterimage`.
 pub struct Shell(TempDir);
@@ -49,6 +51,7 @@ impl Shell {
             .args(line.split_whitespace())
             .env("CARGO", "cargo") // so the commands that it prints begin with `cargo sim`
             .env_remove(LIBRARY_PATH)
+            .env_remove(LOCALE)
             .env("XDG_STATE_HOME", self.path("state"))
             .env("XDG_CACHE_HOME", self.path("cache"))
             .current_dir(self.0.path())
@@ -69,6 +72,7 @@ impl Shell {
             .env("CARGO", "cargo");
         command
             .env_remove(LIBRARY_PATH)
+            .env_remove(LOCALE)
             .env("XDG_STATE_HOME", self.path("state"))
             .env("XDG_CACHE_HOME", self.path("cache"))
             .current_dir(self.0.path());
