@@ -256,7 +256,7 @@ fn sees_nothing(omission: &Omission) -> bool {
 fn unrecorded(recording: &Recording, checking: &Checking) -> impl Iterator<Item = Omission> {
     let has_survivors = Note::all_of(recording).any(|note| note == Note::Survivors);
     let runs_again = matches!(checking.later_saves, LaterSaves::Of(_));
-    let temp_files = unknown_files(recording).filter(|_| runs_again);
+    let temp_files = unknown_files(recording).filter(move |_| runs_again);
     has_survivors
         .then_some(Omission::Survivors)
         .into_iter()

@@ -33,7 +33,7 @@ use afterimage_disk::recording::{Outline, appends, role, torn_logs};
 
 use crate::capture::acks::AckTexts;
 use crate::check::{
-    Check, Checker, Checking, Comparison, LaterSaves, LockAge, NextRun, SearchOptions, Trouble,
+    Check, Checker, Checking, Comparison, LaterSaves, LockAge, SearchOptions, Trouble,
 };
 use crate::faults::moment;
 use crate::omission::Omission;
@@ -43,9 +43,9 @@ use crate::recovery::Recovery;
 use crate::report::{LaterSaveReport, add_new};
 use crate::resume::Pass;
 use crate::tmpdir;
-use growth::Words;
+use growth::dropped_by_restart;
 use judge::{Judge, Outcome, Runs};
-use rerun::{Rerunner, SavingLines, after_lines, executor_of, view};
+use rerun::{Rerunner, SavingLines, executor_of, view};
 pub(crate) use restarts::restart_beside_leftovers;
 use sample::{LastEvent, Sampled, Sampler, Tear};
 use search::{NewSaves, search_next_run};
@@ -66,16 +66,21 @@ enum Untested {
     /// The order of the stores is not recorded, so the sample has no crash between them.
     #[error("saving after a crash between two stores to a memory map that no call separates")]
     Stores,
-    /// That run has neither failed nor removed data, and other crashes of the sample were compared.
+    /// Random data explains the difference, or that run has neither failed nor removed data. Other crashes of the sample were compared.
     #[error("saving after some crashes: the next run is unlike any run without a crash")]
     Unlike,
     #[error("a second crash in the saves that a next run repeats")]
     LikeSaves,
-    /// The check would reject the second run for the first run's lines, which its own have replaced.
+    /// The check would reject the second run for the first run's lines, whose data the second run has replaced.
     #[error(
-        "the first run's lines in a second one: the workload starts over, and replaces its data"
+        "that a second run keeps the data of the first run: the workload starts over, and replaces that data"
     )]
     StartsOver,
+    #[error(
+        "some crashes within a save of a next run: the check accepts them only with the line of that \
+         save. To test them, have it accept a save that lacks its line"
+    )]
+    ReadsAhead,
 }
 
 /// Why the test ends early.
@@ -354,7 +359,9 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
                     until,
                     &mut gaps,
                 )?;
-                gaps.extend(self.dropped_by_restart(state, run, saving_lines)?);
+                if run.earlier_events == self.recording.events.len() {
+                    gaps.extend(dropped_by_restart(self.checker, run, saving_lines)?);
+                }
             }
             let needs_repeat = !gaps.is_empty() || !acks.is_empty();
             if tested.failed.is_none() && !needs_repeat && self.checker.set_aside() == known {
@@ -371,42 +378,6 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
         }
         // A second crash that fails ends nothing: the first run may turn out to have the same cause.
         Ok(self.count(state, outcome, tested))
-    }
-
-    /// The gap if `run` follows the exit, and has less data although the first run's saves have added up. The clean
-    /// restart is the model of all other runs, so no comparison would show that loss.
-    fn dropped_by_restart(
-        &self,
-        state: &Sampled,
-        run: &NextRun,
-        saving_lines: Range<usize>,
-    ) -> Result<Option<Omission>, Stop> {
-        if run.earlier_events != self.recording.events.len() || saving_lines.len() < 2 {
-            return Ok(None);
-        }
-        let checker = self.checker;
-        let words = |disk: &SimFs| -> Result<_, Stop> {
-            Ok(view(checker, disk)?.text().as_deref().map(Words::of))
-        };
-        let early = words(reference(checker, saving_lines.start + 1))?;
-        let Some((_, all)) =
-            (early.zip(words(&state.disk)?)).filter(|(early, all)| all.add_to(early))
-        else {
-            return Ok(None);
-        };
-        // By its exit, the run may have saved as much again. A recovery prints first, so lines count from the end.
-        let lines = after_lines(&run.recording).split_off(run.earlier_lines());
-        let from_end = run.earlier_lines() - saving_lines.start - 1;
-        let first_save = lines.into_iter().nth_back(from_end);
-        for at in first_save.into_iter().chain([run.recording.events.len()]) {
-            let later = moment(&run.recording, self.explore.options.profile, at);
-            if words(&later.map_err(Trouble::Play)?.disk)?
-                .is_some_and(|later| later.count < all.count)
-            {
-                return Ok(Some(Omission::RestartDrops));
-            }
-        }
-        Ok(None)
     }
 
     fn sample(
@@ -455,6 +426,7 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
             Outcome::Passed(_) if state.temp_files.is_some() => {}
             // A program that fails on these files anyway has no restart that a lock could stop.
             Outcome::CannotRun(Omission::LaterRunFails(_)) if state.temp_files.is_some() => (),
+            Outcome::Unsteady(loss) => drop(tested.left_out.insert(Omission::UnsteadyLoss(loss))),
             Outcome::Unlike | Outcome::Differs if let Some(kill) = &state.temp_files => {
                 let names = named(kill.names.iter());
                 tested.left_out.insert(Omission::TempFilesUnlike(names));

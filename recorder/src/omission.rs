@@ -227,6 +227,11 @@ pub(crate) enum Omission {
     )]
     UnknownTempFiles(String),
     #[error(
+        "saving after a kill that leaves {0}: the next run uses that name too, and the recording does not keep the \
+         contents of a temporary file over 256 KiB. Give the file a random name, or keep it in the tested directory"
+    )]
+    UnknownFixedTempFiles(String),
+    #[error(
         "saving after a kill that leaves {first}, and {}: one save creates too many with such a name. A higher --level tries more",
         plural(*.count - 1, "other file")
     )]
@@ -243,6 +248,11 @@ pub(crate) enum Omission {
          the crash, so --observe can't tell what is right; write a --check that saves too"
     )]
     LaterSavesDiffer,
+    #[error(
+        "saving after a crash: a next run has gone wrong as no run without the crash has ({0}), but not each time. \
+         Look for a race in the recovery, or make the workload repeatable"
+    )]
+    UnsteadyLoss(String),
     #[error(
         "saving after a kill: the next run is unlike that after a clean exit, so --observe can't \
          tell what is right; print the records themselves, or write a --check that saves too"
@@ -284,10 +294,16 @@ pub(crate) enum Omission {
     )]
     SecondRunRejected,
     #[error(
-        "old data in a second run: the saves of the first run add up, but a restart after its clean exit has less data. If the program \
-         should keep that data, it has a bug. If the workload starts over, make it continue, or pass --no-later-saves"
+        "old data in a second run: the saves of the first run add up, but a restart after its clean exit removes more data \
+         than they do. If the program should keep that data, it has a bug. If the workload updates it, let the first run do \
+         so too. If the workload starts over, make it continue, or pass --no-later-saves"
     )]
     RestartDrops,
+    #[error(
+        "that a restart after the clean exit keeps the old data: the observer's outputs are too large to keep. Print less, \
+         such as a hash for each record"
+    )]
+    RestartUncompared,
     #[error(
         "saving after the kill {0}: the check rejects the next run, but not one after a clean exit. Either that run loses \
          data, or the check does not expect it. To tell, use --observe. If the program runs only once, pass --no-later-saves"
@@ -408,14 +424,14 @@ impl Omission {
             LateOutput | NoCheck | NothingToLose | IgnoresAcknowledgements | ShowsNoChange | ShowsNoLoss
             | UnshownSave(_) | ShowsNoContents | IgnoresContents | IgnoresKind(_) | IgnoresAbsence | NoLaterSave | CheckNeverSaves(_)
             | PrintsEarly | SavesAfterLastLine | SavesAfterLine | UnclearLine(_) | VanishingData(_) | NoAcknowledgement(_) | IgnoresLines
-            | RestartDrops | IgnoresLaterAcknowledgements | UnclearLaterLine(_) => {
+            | RestartDrops | RestartUncompared | IgnoresLaterAcknowledgements | UnclearLaterLine(_) => {
                 tests_durability.then_some(GapClass::Blind)
             }
             HiddenStates { .. } | SavesElsewhere { .. } | OpensNothing { .. } | NoReference | NoOldFiles | NoOldFileChanged
             | IgnoresNewFiles(_) | Files(..) | RecoveriesInProcess | RecoveryUnseen | RecoveryFailed
             | RecoveryAsynchronous | LaterSavesUnlike | LaterSavesDiffer | RestartAfterKillUnlike | LaterSavesRepeat
             | LaterRunFails(_) | LaterRunRefuses(_) | NextRunHangs | FailsAfterKill(_) | RejectedAfterKill(_)
-            | SecondRunRejected
+            | SecondRunRejected | UnsteadyLoss(_) | UnknownFixedTempFiles(_)
             | TempFilesUnlike(_) | FailsBesideLeftovers { .. } | LeftoverUntried { .. }
             | LaterSavesChangeOutside(_) | LaterSavesUnrecorded(_) | NoFaultTarget(_) | FaultsInSetup
             | NotRepeatable(_) | FailsWithoutFault | RestartRejected | RestartFails | RestartHangs

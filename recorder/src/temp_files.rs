@@ -38,6 +38,8 @@ use crate::tmpdir;
 const LOCK_LEN_MAX: u64 = 256;
 /// The recording keeps the bytes of no longer file.
 const KEPT_LEN_MAX: u64 = 4096;
+/// The same for a file with a fixed name. The next run meets such a file, and a program has few of them.
+const FIXED_KEPT_LEN_MAX: u64 = 256 << 10;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct TempFile {
@@ -136,7 +138,7 @@ impl Tracker {
                     to,
                 }),
             )
-        } else if let Some(bytes) = kept_bytes(path, status) {
+        } else if let Some(bytes) = self.kept_bytes(path, status) {
             (Some(bytes), until(to))
         } else {
             (
@@ -160,15 +162,21 @@ impl Tracker {
         (self.removed).insert(path.to_owned(), History { file, lifetimes });
     }
 
+    fn kept_bytes(&self, path: &Path, status: &Metadata) -> Option<Vec<u8>> {
+        let name = path.file_name()?.to_string_lossy();
+        let len_max = if self.removed.contains_key(path) || role(&name) == name {
+            FIXED_KEPT_LEN_MAX
+        } else {
+            KEPT_LEN_MAX
+        };
+        (status.len() <= len_max).then(|| fs::read(path).ok())?
+    }
+
     /// A path that is not UTF-8 has none.
     pub fn notes(&self) -> impl Iterator<Item = String> {
         let histories = self.removed.values().flat_map(serde_json::to_string);
         histories.map(|history| format!("{}{history}", Note::TempFile))
     }
-}
-
-fn kept_bytes(path: &Path, status: &Metadata) -> Option<Vec<u8>> {
-    (status.len() <= KEPT_LEN_MAX).then(|| fs::read(path).ok())?
 }
 
 /// `None` for a file with bytes that is no lock: those may have changed during its life.
@@ -217,18 +225,27 @@ struct Candidate {
     lifetimes: Vec<Lifetime>,
 }
 
-/// The gap if no kill can leave some of the temporary files as they were.
-pub(crate) fn unknown_files(recording: &Recording) -> Option<Omission> {
-    let all = candidates(recording).into_iter();
-    let unknown = all.filter(|candidate| {
-        candidate.lifetimes.is_empty()
-            || candidate
-                .file
-                .as_ref()
-                .is_some_and(|file| file.content.is_none())
-    });
-    let roles = BTreeSet::from_iter(unknown.map(|candidate| role(&candidate.name)));
-    (!roles.is_empty()).then(|| Omission::UnknownTempFiles(named(roles.iter())))
+/// The gaps if no kill can leave some of the temporary files as they were.
+pub(crate) fn unknown_files(recording: &Recording) -> impl Iterator<Item = Omission> + use<> {
+    let (mut fixed, mut varying) = (BTreeSet::new(), BTreeSet::new());
+    for Candidate {
+        name,
+        file,
+        lifetimes,
+    } in candidates(recording)
+    {
+        if lifetimes.is_empty() || file.is_some_and(|file| file.content.is_none()) {
+            let role = role(&name);
+            if lifetimes.len() > 1 || role == name {
+                fixed.insert(name);
+            } else {
+                varying.insert(role);
+            }
+        }
+    }
+    let listed = |names: BTreeSet<String>| (!names.is_empty()).then(|| named(names.iter()));
+    let fixed = listed(fixed).map(Omission::UnknownFixedTempFiles);
+    (fixed.into_iter()).chain(listed(varying).map(Omission::UnknownTempFiles))
 }
 
 /// A few kills that together leave a temporary file of each [`role`], the likely locks first.

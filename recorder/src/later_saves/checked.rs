@@ -73,6 +73,7 @@ pub(super) fn crash_next_runs(
             rerunner: Rerunner::new(checker, executor, recording, program, None)?,
             gaps: BTreeSet::new(),
             acks: BTreeSet::new(),
+            exemptions: BTreeSet::new(),
             starts_over: tested.untested.contains(&Untested::StartsOver),
         };
         while let Some(next) = kills.get(tested.checked_kills)
@@ -111,7 +112,9 @@ struct NextRuns<'a, 'c, 'e> {
     gaps: BTreeSet<Omission>,
     /// Their part of [`Tested::later_acks`].
     acks: BTreeSet<String>,
-    /// The run after the clean exit has shown that. A resumed search must repeat that run.
+    /// What the check was excused for in those runs. A resumed search repeats them, so that its report says so too.
+    exemptions: BTreeSet<Untested>,
+    /// The run after the clean exit has shown that the workload replaces its data.
     starts_over: bool,
 }
 
@@ -127,10 +130,9 @@ impl NextRuns<'_, '_, '_> {
         } else {
             self.after(next.kill)?
         };
-        let shows_start_over = self.starts_over && next.twins.is_empty();
-        let is_plain = self.gaps.is_empty() && self.acks.is_empty() && !shows_start_over;
-        if shows_start_over && matches!(outcome, Outcome::Passed) {
-            tested.untested.insert(Untested::StartsOver);
+        let is_plain = self.gaps.is_empty() && self.acks.is_empty() && self.exemptions.is_empty();
+        if matches!(outcome, Outcome::Passed) {
+            tested.untested.append(&mut self.exemptions);
         }
         let has_run = matches!(outcome, Outcome::Passed | Outcome::Rejected(_));
         match outcome {
@@ -141,6 +143,7 @@ impl NextRuns<'_, '_, '_> {
             Outcome::Rejected(run) => self.judge_rejection(next, *run, tested)?,
             Outcome::Refused(how) => self.judge_refusal(next, how, tested)?,
         }
+        self.exemptions.clear();
         tested.reused += u64::from(is_reused);
         tested.left_out.append(&mut self.gaps);
         tested.later_acks.append(&mut self.acks);
@@ -210,6 +213,7 @@ impl NextRuns<'_, '_, '_> {
             && starts_over(self.recording, &run, profile).map_err(Trouble::Play)?
         {
             self.starts_over = true;
+            self.exemptions.insert(Untested::StartsOver);
             rejected = self.search(&run)?;
         }
         Ok(match (rejected, failure) {
@@ -224,7 +228,9 @@ impl NextRuns<'_, '_, '_> {
         let crash = CrashSpec::kill(checker.explore.options.profile, run.earlier_events);
         let mut search = |lines: Vec<usize>| {
             let check = LaterCheck::new(checker, recording, run, lines, self.starts_over);
-            search_saves(checker, &crash, run, NewSaves::of(run), &check, gaps)
+            let failed = search_saves(checker, &crash, run, NewSaves::of(run), &check, gaps);
+            (self.exemptions).extend(check.has_read_ahead().then_some(Untested::ReadsAhead));
+            failed
         };
         let lines = LaterLines::of(recording, run);
         if let Some(failed) = search(lines.acknowledgements.clone())? {

@@ -31,8 +31,10 @@ pub(super) enum Outcome {
     Harmed(Box<Harmed>),
     /// No loss is proved, but the run saves other data than a control that always saves the same.
     Differs,
-    /// The run has no control, skips an ID, or has a loss that does not recur.
+    /// The run has no control, skips an ID, or differs in a way that random data explains.
     Unlike,
+    /// The run has lost data as no control has, but not in each round. With the loss in words.
+    Unsteady(String),
     CannotRun(Omission),
     /// Each further run would take as long.
     Hangs(Omission),
@@ -215,16 +217,16 @@ impl<'a> Judge<'a, '_> {
             }
             found = loss.map(|loss| (loss, model_files));
         }
-        let (loss, control_files) = match found {
+        let (mut loss, control_files) = match found {
             Some(found) => found,
             None => match self.compare(state, &rerun, &origins)? {
                 Comparison::Decided(outcome) => return Ok(outcome),
                 Comparison::Lacks(loss) => (loss, origins[0]),
             },
         };
-        let Some(loss) = self.confirmed(state, loss, control_files)? else {
-            return Ok(Outcome::Unlike);
-        };
+        if !self.confirm(state, &mut loss, control_files)? {
+            return self.unconfirmed(&rerun, loss, control_files);
+        }
         Ok(Outcome::Harmed(Box::new(Harmed {
             loss,
             rerun,
@@ -408,13 +410,40 @@ impl<'a> Judge<'a, '_> {
             || !view(self.checker, &state.after)?.has_data_of(&view(self.checker, &state.before)?))
     }
 
-    /// The loss, if each further run has it too, and the runs on `control_files` agree.
-    fn confirmed(
+    /// A racy recovery loses data only sometimes. Chance explains a loss only if the controls vary too,
+    /// or if the run has saved as much as they have, with other values.
+    fn unconfirmed(
+        &mut self,
+        rerun: &Rerun,
+        loss: Loss,
+        control_files: &SimFs,
+    ) -> Result<Outcome, Stop> {
+        let control = self.control(control_files, /* round */ 0)?;
+        let added = |saves: &Saves| saves.end.view.lines_added_to(&saves.start);
+        let saves_less =
+            comparable(rerun, &control).any(|(_, ours, theirs)| added(ours) < added(theirs));
+        if loss.harm == Harm::Lost && !saves_less {
+            return Ok(Outcome::Unlike);
+        }
+        for round in 1..ROUNDS {
+            let again = self.control(control_files, round)?;
+            if again.failure().is_some()
+                || self.has_loss(&loss, &again, &control)
+                || self.destruction(&again, &control).is_some()
+            {
+                return Ok(Outcome::Unlike);
+            }
+        }
+        Ok(Outcome::Unsteady(loss.says))
+    }
+
+    /// Whether each further run has the loss too, and the runs on `control_files` agree.
+    fn confirm(
         &mut self,
         state: &Sampled,
-        mut loss: Loss,
+        loss: &mut Loss,
         control_files: &SimFs,
-    ) -> Result<Option<Loss>, Stop> {
+    ) -> Result<bool, Stop> {
         let first = self.after_crash(state, /* round */ 0)?;
         let rounds = if first.has_timed_out {
             ROUNDS_OF_HANG
@@ -422,9 +451,9 @@ impl<'a> Judge<'a, '_> {
             ROUNDS
         };
         for round in 1..rounds {
-            match self.recurs(state, &loss, control_files, round) {
+            match self.recurs(state, loss, control_files, round) {
                 Ok(true) => (),
-                Ok(false) => return Ok(None),
+                Ok(false) => return Ok(false),
                 // A slow program's loss must not pass as a search that was merely stopped.
                 Err(Stop::OutOfTime) if !self.checker.budget.is_cancelled() => {
                     loss.says += " (no time was left to confirm it)";
@@ -433,7 +462,7 @@ impl<'a> Judge<'a, '_> {
                 Err(stop) => return Err(stop),
             }
         }
-        Ok(Some(loss))
+        Ok(true)
     }
 
     fn recurs(

@@ -1,10 +1,12 @@
 //! Gives a written check the acknowledgements of a killed run and of the run after it.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use afterimage_disk::explain::{self, CheckError, CheckRequest, Progress, StateChecker};
 
-use super::rerun::executor_of;
+use super::rerun::{after_lines, executor_of};
 use crate::capture::acks::AckTexts;
 use crate::check::{Acks, Cache, Checker, NextRun, first_word};
 use crate::recording::{Op, Recording};
@@ -69,6 +71,22 @@ pub(super) struct LaterCheck<'a, 'c> {
     indexes: Vec<usize>,
     /// The next run's saves take the place of the first run's.
     starts_over: bool,
+    /// The crash points at which the save of the next line has not begun.
+    between_saves: Vec<RangeInclusive<usize>>,
+    /// A state has passed only with a line that was not printed yet.
+    has_read_ahead: AtomicBool,
+}
+
+/// The crash points from each acknowledgement of `run`, and from its start, up to the next change or acknowledgement.
+fn between_saves(run: &NextRun, indexes: &[usize]) -> Vec<RangeInclusive<usize>> {
+    let after_lines = after_lines(&run.recording);
+    let ends = Vec::from_iter(indexes.iter().map(|index| after_lines[*index]));
+    let starts = [run.earlier_events].into_iter().chain(ends.clone());
+    let first_change = |(start, end): (usize, usize)| {
+        let change = (start..end).find(|event| changes_files(&run.recording.events[*event].op));
+        start..=change.unwrap_or(end - 1)
+    };
+    starts.zip(ends).map(first_change).collect()
 }
 
 impl<'a, 'c> LaterCheck<'a, 'c> {
@@ -86,15 +104,26 @@ impl<'a, 'c> LaterCheck<'a, 'c> {
             earlier_lines: run.earlier_lines(),
             has_interrupted_line: run.earlier_lines() < recording.printed().count(),
             lines: taken.map(|(_, bytes)| bytes).collect(),
+            between_saves: between_saves(run, &indexes),
             indexes,
             starts_over,
+            has_read_ahead: AtomicBool::new(false),
         }
+    }
+
+    pub fn has_read_ahead(&self) -> bool {
+        self.has_read_ahead.load(Ordering::Relaxed)
+    }
+
+    fn is_saving(&self, events: usize) -> bool {
+        let mut between = self.between_saves.iter();
+        !between.any(|points| points.contains(&events))
     }
 
     /// The lines that a state may stand for, once both runs together have printed `count`. A save may have
     /// happened without its line, and a check that knows one run permits that only for the line that it expects
-    /// next. One more line asks for more data, so that hides no loss.
-    fn readings(&self, count: usize) -> Vec<Acks<'_>> {
+    /// next. A further line can also excuse a loss, as a deletion does. So it counts only once its save has begun.
+    fn readings(&self, count: usize, is_saving: bool) -> Vec<Acks<'_>> {
         let first = count.min(self.earlier_lines);
         let later = &self.lines[..count - first];
         let mut readings = vec![Acks { first, later }];
@@ -103,7 +132,8 @@ impl<'a, 'c> LaterCheck<'a, 'c> {
                 let first = first + 1;
                 readings.push(Acks { first, later });
             }
-            readings.extend((self.lines.get(..=later.len())).map(|later| Acks { first, later }));
+            let with_next = self.lines.get(..=later.len()).filter(|_| is_saving);
+            readings.extend(with_next.map(|later| Acks { first, later }));
             // Even then, the old data must stay until there is a new save.
             let own = self
                 .lines
@@ -120,10 +150,14 @@ impl StateChecker for LaterCheck<'_, '_> {
         let executor = executor_of(self.first);
         let verdict = self.first.with_integrity(request.acknowledged, |count| {
             let mut first_failure = None;
-            for acks in self.readings(count) {
+            for acks in self.readings(count, self.is_saving(request.events)) {
+                let is_ahead = acks.first + acks.later.len() > count;
                 let seen = executor.observe(request.disk, acks, Cache::of(request))?;
                 match seen.verdict {
-                    Ok(()) => return Ok(Ok(())),
+                    Ok(()) => {
+                        self.has_read_ahead.fetch_or(is_ahead, Ordering::Relaxed);
+                        return Ok(Ok(()));
+                    }
                     Err(failure) => drop(first_failure.get_or_insert(failure)),
                 }
             }
@@ -134,6 +168,10 @@ impl StateChecker for LaterCheck<'_, '_> {
 
     fn acknowledged(&self, _events: usize, printed: usize) -> usize {
         printed.min(self.earlier_lines) + self.indexes.partition_point(|index| *index < printed)
+    }
+
+    fn context(&self, events: usize) -> u64 {
+        self.is_saving(events).into()
     }
 
     fn may_reject_initial_files(&self) -> bool {

@@ -11,6 +11,7 @@ use super::restarts::{REPLACE, shell, test};
 use crate::machine::recorder;
 
 const CHECK: &str = "--check ./check";
+const READS_AHEAD: &str = "only with the line of that save";
 /// The old record is there, and a new one for each line.
 pub const COUNTS: &str = "grep -q old $1/log && [ $(grep -c new $1/log) -ge $(wc -l < $2) ]";
 
@@ -132,7 +133,9 @@ fn a_check_that_knows_only_one_run_raises_no_alarm() {
     let at_most_one = "[ $(grep -c new $1/log) -le $(($(wc -l < $2) + 1)) ]";
     let program = format!("{REPLACE}; echo saved");
     let strict = checked(&format!("{COUNTS} && {at_most_one}"), &program);
-    test(&strict, CHECK, 0);
+    assert_has(&test(&strict, CHECK, 0).0, &[READS_AHEAD]);
+    let (text, _) = test(&checked(COUNTS, &program), CHECK, 0);
+    assert!(!text.contains(READS_AHEAD), "{text}");
     let one_line = checked(
         &format!("{COUNTS} && [ $(wc -l < $2) -le 1 ] && ! grep -zq 'new.new' $1/log"),
         &program,
@@ -245,8 +248,33 @@ fn a_count_does_not_hide_that_a_store_forgets_its_records() {
         test(&adding(":", key, saves), CHECK, 3);
         test(&adding(loads, key, saves), CHECK, 0);
     }
-    test(&adding(":", new_key, "1 2"), observe, 3);
+    let drops_the_last = "all=$(grep -so 'id[0-9]*' db | head -n -1)";
+    for (load, saves) in [(":", "1 2"), (drops_the_last, "1 2 3"), (":", "1")] {
+        let (text, _) = test(&adding(load, new_key, saves), observe, 3);
+        assert_has(&text, &["removes more data"]);
+    }
     test(&adding(loads, new_key, "1 2"), observe, 0);
+    test(&adding(loads, new_key, "1"), observe, 0);
+}
+
+#[test]
+fn a_deletion_that_has_not_begun_excuses_no_loss() {
+    require!(recorder());
+    let check = r#"cd $1; while read op key; do case $op in
+        put) grep -qxE "(del|release) $key" $2 || [ -e $key.gone ] || grep -qx $key $key;;
+        del) [ ! -e $key ];; esac || exit; done < $2"#;
+    let deleting = |again: &str, delete: &str| {
+        let start = format!("s=sync; ! ls | grep -q id || s={again}");
+        let put = "put() { key=id$(date +%N); echo $key > $key; $1 $key .; echo put $key; }";
+        checked(
+            check,
+            &format!("{start}; {put}; put sync; put $s; {delete}"),
+        )
+    };
+    let delete = ": > $key.gone; sync .; rm $key; sync .; echo del $key";
+    test(&deleting(":", delete), CHECK, 1);
+    test(&deleting(":", "echo release $key"), CHECK, 1);
+    test(&deleting("sync", delete), CHECK, 0);
 }
 
 #[test]

@@ -276,6 +276,21 @@ fn random_data_is_no_loss() {
     }
 }
 
+/// The program stands for one whose recovery has a race.
+#[test]
+fn a_loss_that_comes_only_sometimes_is_no_pass() {
+    require!(recorder());
+    let options = format!("{OBSERVE} --allow-write runs");
+    let count = "$(echo >> ${0%/*}/runs/n; wc -l < ${0%/*}/runs/n)";
+    for (harm, status) in [(": > log; sync log", 3), ("echo saved; exit", 3), (":", 0)] {
+        let race = format!("if [ -e t ] && [ {count} -le 2 ]; then {harm}; fi");
+        let shell = shell("cat log", &format!("{race}; {REPLACE}; echo saved"));
+        shell.run_expecting("mkdir runs", 0);
+        let (text, _) = test(&shell, &options, status);
+        assert_eq!(text.contains("but not each time"), status == 3, "{text}");
+    }
+}
+
 #[test]
 fn sqlite_passes_with_random_values() {
     require!(recorder());

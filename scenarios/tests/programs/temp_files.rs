@@ -235,10 +235,17 @@ fn a_temporary_file_with_contents_is_put_back_or_named() {
     let binary = format!("umask 077; [ ! -s $lock ] || {RUNNING}; printf \\\\377 > $lock");
     assert_no_restart(&test(OBSERVE, &binary, "rm $lock", 1), "$TMPDIR/app");
     // A large file is put back as it was created.
-    let large = "printf %5000s > $lock";
+    let large = "printf %300000s > $lock";
     let exclusive = format!("(set -C; {large}) || {RUNNING}");
     assert_no_restart(&test(OBSERVE, &exclusive, "rm $lock", 1), "$TMPDIR/app");
-    let report = test(OBSERVE, large, "rm $lock", 0);
-    let left_out = report["coverage"]["left_out"].to_string();
-    assert!(left_out.contains("$TMPDIR/app"), "{report}");
+    for (name, status) in [("app", 3), ("app$$", 0)] {
+        let named = format!("lock=$TMPDIR/{name}; {large}");
+        let report = test(OBSERVE, &named, "rm $lock", status);
+        let left_out = report["coverage"]["left_out"].to_string();
+        assert!(left_out.contains("$TMPDIR/"), "{report}");
+    }
+    let medium = "printf %5000s > $lock";
+    test(OBSERVE, medium, "rm $lock", 0);
+    let reads_it = format!("[ ! -s $lock ] || {RUNNING}; {medium}");
+    assert_no_restart(&test(OBSERVE, &reads_it, "rm $lock", 1), "$TMPDIR/app");
 }
