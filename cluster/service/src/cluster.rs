@@ -19,7 +19,7 @@ use crate::clients::model;
 use crate::description::{Description, Serves, duration_value};
 use crate::node::{Node, NodeResult};
 use crate::outcome::Outcome;
-use crate::programs::{NodeProgram, Programs, test_name};
+use crate::programs::{NodeProgram, Programs, hidden_panics, test_name};
 use crate::regressions::Regressions;
 use crate::search::Search;
 
@@ -32,6 +32,7 @@ use crate::search::Search;
 pub struct Cluster<'a> {
     programs: Programs<'a>,
     description: Description,
+    trusts_panic_hooks: bool,
     profile: Profile,
     seeds: u64,
     jobs: usize,
@@ -55,6 +56,7 @@ impl<'a> Cluster<'a> {
                 tracing_filter: Some("info".to_owned()),
                 ..Description::default()
             },
+            trusts_panic_hooks: false,
             profile: Profile::default(),
             seeds: SEEDS_DEFAULT,
             jobs: thread::available_parallelism().map_or(1, usize::from),
@@ -88,6 +90,13 @@ impl<'a> Cluster<'a> {
     ) -> Self {
         let command = command.into_iter().map(Into::into).collect();
         (self.programs).add_nodes(count, NodeProgram::Command(command));
+        self
+    }
+
+    /// Promises that each panic hook of the [`binaries`](Cluster::binaries) calls the standard one. Without this, a
+    /// test of a binary that can set a hook is inconclusive, because a panic that is not printed can't be seen.
+    pub fn trust_panic_hooks(mut self) -> Self {
+        self.trusts_panic_hooks = true;
         self
     }
 
@@ -321,13 +330,17 @@ impl Cluster<'_> {
         self.programs.require_only_cluster_of_test();
         let test = test_name();
         let outcome = (self.description.load(&self.programs, &test)).and_then(|cluster| {
-            work(&Search {
-                cluster,
+            let outcome = work(&Search {
+                cluster: cluster.clone(),
                 test: &test,
                 profile: self.profile,
                 jobs: self.jobs,
                 report_dir: self.report_dir.as_deref(),
-            })
+            })?;
+            if self.trusts_panic_hooks {
+                return Ok(outcome);
+            }
+            Ok(outcome.doubting_pass(|| hidden_panics(&cluster)))
         });
         match outcome {
             Ok(outcome) => outcome,

@@ -7,6 +7,8 @@ mod adapter;
 
 mod clients;
 
+mod panics;
+
 mod programs;
 
 mod description;

@@ -56,6 +56,17 @@ impl Totals {
 }
 
 impl Outcome {
+    /// Makes a pass inconclusive if there are `reasons`.
+    pub(crate) fn doubting_pass(mut self, reasons: impl FnOnce() -> Vec<String>) -> Self {
+        if matches!(self.conclusion, Conclusion::Passed)
+            && let reasons = reasons()
+            && !reasons.is_empty()
+        {
+            self.conclusion = Conclusion::Inconclusive(reasons);
+        }
+        self
+    }
+
     /// Ends a test. A pass prints what was tested. A new violation is first saved as a regression.
     ///
     /// # Panics

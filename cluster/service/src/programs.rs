@@ -5,8 +5,10 @@
 //! processes reach the same cluster, which two checks here ensure as far as they can.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::panic::Location;
+use std::path::PathBuf;
 use std::process::{self, ExitCode};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::{env, io, thread};
@@ -16,6 +18,7 @@ use tracing_subscriber::prelude::*;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::node::Node;
+use crate::panics;
 
 /// Such as `2 of 0123456789abcdef`: a node's number or `client`, and the hash of the cluster's source lines.
 pub const ROLE: &str = "AFTERIMAGE_ROLE";
@@ -103,6 +106,7 @@ impl<'a> Programs<'a> {
             process::exit(1);
         };
         let main = main.take().expect("a process plays one role");
+        panics::report_all();
         if let Ok(filter) = env::var(TRACING) {
             log_to_standard_error(filter.parse().expect("the host has parsed it"));
         }
@@ -130,6 +134,31 @@ impl<'a> Programs<'a> {
             (_, NodeProgram::Command(_)) => None,
         }
     }
+}
+
+/// Says for each program of the cluster why a panic in it could stay unseen, if one could.
+pub fn hidden_panics(cluster: &afterimage_cluster::Cluster) -> Vec<String> {
+    let binaries = (cluster.file.commands.iter()).filter(|command| !command.env.contains_key(ROLE));
+    let paths = binaries.flat_map(|command| command.named_paths(&cluster.source.dir).into_values());
+    let doubt = |path: PathBuf| match panics::may_set_hook(&path) {
+        Ok(false) => None,
+        Ok(true) => Some(format!(
+            "{} can set a panic hook, which could hide the panic of a task or a thread: run its \
+             `main` with `nodes`, or call `trust_panic_hooks` if the hook calls the standard one",
+            path.display()
+        )),
+        Err(why) => Some(format!(
+            "cannot see whether {} sets a panic hook: {why}",
+            path.display()
+        )),
+    };
+    let files = BTreeSet::from_iter(paths.filter(|path| path.is_file()));
+    let of_test = cfg!(target_feature = "crt-static").then(|| {
+        "a panic hook could hide a panic in a test that is linked statically: link it dynamically, \
+         or call `trust_panic_hooks` if each hook calls the standard one"
+            .to_owned()
+    });
+    files.into_iter().filter_map(doubt).chain(of_test).collect()
 }
 
 /// The trace has the time of each line.

@@ -7,11 +7,13 @@ mod campaigns;
 mod journal;
 mod mistakes;
 mod models;
+mod panic_hooks;
 mod programs;
 
-use std::env;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{AssertUnwindSafe, Location, catch_unwind};
+use std::path::Path;
 use std::process::Command;
+use std::{env, fs};
 
 use afterimage_service::{Cluster, Outcome};
 
@@ -37,6 +39,17 @@ fn machines() -> Result<(), &'static str> {
 
 fn cluster<'a>() -> Cluster<'a> {
     Cluster::new().report_dir(env!("CARGO_TARGET_TMPDIR"))
+}
+
+/// The place of the caller's line that ends with the comment `mark`.
+#[track_caller]
+fn place_of(mark: &str) -> String {
+    let name = Path::new(Location::caller().file()).file_name().unwrap();
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests").join(name);
+    let source = fs::read_to_string(path).unwrap();
+    let mut lines = (1..).zip(source.lines());
+    let found = lines.find(|(_, line)| line.ends_with(&format!("// {mark}")));
+    format!("{}:{}", name.display(), found.unwrap().0)
 }
 
 fn panic_of<T>(work: impl FnOnce() -> T) -> String {

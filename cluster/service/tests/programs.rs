@@ -9,14 +9,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::journal::{Journal, PORT, serve};
-use crate::{KILL, POWER_CUT, assert_has, cluster, machines, plan};
-
-/// The place of the line of this file that ends with the comment `mark`.
-fn place_of(mark: &str) -> String {
-    let mut lines = (1..).zip(include_str!("programs.rs").lines());
-    let found = lines.find(|(_, line)| line.ends_with(&format!("// {mark}")));
-    format!("programs.rs:{}", found.unwrap().0)
-}
+use crate::{KILL, POWER_CUT, assert_has, assert_inconclusive, cluster, machines, place_of, plan};
 
 /// The journal on tokio, for one client. It syncs an entry only when the next comes.
 async fn serve_on_tokio(node: Node) -> io::Result<()> {
@@ -165,11 +158,15 @@ fn a_binary_is_a_node() {
     let test = "programs::a_binary_is_a_node";
     let command = [&binary, test, "--exact", "--nocapture", "dir={data}"];
     let cluster = cluster().binaries(1, command).set(Journal::connect);
-    cluster.run_plan(&plan(POWER_CUT)).assert();
+    // The test runner sets a panic hook.
+    let parts = [&binary, "can set a panic hook", "`trust_panic_hooks`"];
+    assert_inconclusive(&cluster.run_plan(&plan(POWER_CUT)), &parts);
     // The service unwraps the error on the thread of one connection.
     let outcome = cluster.run_plan(&plan("s1 @100 fail n1 op=sync"));
     let parts = ["n1 has panicked at", "journal.rs:", "Input/output error"];
     assert_has(outcome.expect_violation(), &parts);
+    let trusting = cluster.trust_panic_hooks();
+    trusting.run_plan(&plan(POWER_CUT)).assert();
 }
 
 #[test]
