@@ -42,6 +42,7 @@ pub use gap_totals::{CountedGap, Gaps};
 pub use known::{KnownText, Ruling, Signature, Triage, kind_of, signature_groups, triage};
 pub use model::{
     CoreFile, Fault, Focus, Gap, GapClass, GapKind, GapState, GuestRole, Halt, Harm, ImageOptions,
-    NodeFiles, ProgramFacts, ProgramFinding, ProgramOutcome, Start, TellingTime, millis,
+    NodeFiles, ProgramFacts, ProgramFinding, ProgramOutcome, ScriptOrder, Start, TellingTime,
+    millis,
 };
 pub use subject::{Cluster, Programs};

@@ -64,12 +64,15 @@ impl Cluster {
     }
 
     /// The cluster that a `#[test]` has described as `text`. A panic of any of its programs is a failure.
+    /// Without a model, its client is a script.
     ///
     /// Its programs are not hashed: that takes seconds in a debug build, and its plans are meant for later builds.
     pub fn of_test(name: &str, text: String, dir: PathBuf) -> Result<Self, String> {
+        let file = ClusterFile::parse(&text)?;
         let file = ClusterFile {
             fails_on_panic: true,
-            ..ClusterFile::parse(&text)?
+            has_script: file.model.is_none(),
+            ..file
         };
         let source = ClusterSource {
             path: name.into(),

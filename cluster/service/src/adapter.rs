@@ -220,9 +220,9 @@ async fn answer_requests<Model, Shape, C: Connection<Model, Shape>>(
     Ok(())
 }
 
-/// Sends what the client prints to the log, so that a line of JSON is not taken for an answer.
+/// Sends what the client prints to the log, so that a line of JSON is not taken for an answer or an order.
 #[allow(unsafe_code)]
-fn take_standard_output() -> io::Result<File> {
+pub fn take_standard_output() -> io::Result<File> {
     io::stdout().flush()?;
     let answers = io::stdout().as_fd().try_clone_to_owned()?;
     // SAFETY: no pointer is passed, and both descriptors stay open.

@@ -21,6 +21,7 @@ use crate::node::{Node, NodeResult};
 use crate::outcome::Outcome;
 use crate::programs::{NodeProgram, Programs, hidden_panics, test_name};
 use crate::regressions::Regressions;
+use crate::script::{self, Script, ScriptBody};
 use crate::search::Search;
 
 /// A service and its client, to be simulated under faults.
@@ -113,6 +114,22 @@ impl<'a> Cluster<'a> {
         self
     }
 
+    /// Checks the service with the test's own code and assertions, in place of a model and its client.
+    ///
+    /// `body` runs once in each run, on a machine of its own, as soon as each node has opened a port. It returns `()`,
+    /// a [`ScriptResult`](crate::ScriptResult), or a future of either, which runs on tokio's multi-threaded runtime.
+    /// Its panic or its error fails the test. The faults of the seed or of the plan strike until it returns, and
+    /// it has [`recovery_limit`](Cluster::recovery_limit) to return after them. With `faults([])`, the only faults
+    /// are those that it causes through its [`Script`].
+    #[track_caller]
+    pub fn script<Style, R: ScriptBody<Style>>(
+        mut self,
+        body: impl FnOnce(Script) -> R + Send + 'a,
+    ) -> Self {
+        (self.programs).set_client(move |any_node| script::play(any_node, body).report());
+        self
+    }
+
     /// Gives a variable to all nodes and clients, which have none of the host's but `PATH`.
     pub fn env(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.description.env.insert(name.into(), value.into());
@@ -200,10 +217,6 @@ impl<'a> Cluster<'a> {
         model: &str,
         connect: impl FnMut(Node) -> C + Send + 'a,
     ) -> Self {
-        assert!(
-            !self.description.keys.contains_key("model"),
-            "a cluster has one client; test another model in a test of its own"
-        );
         (self.programs).set_client(move |any_node| adapter::serve(any_node, connect).report());
         self.with_key("model", model)
     }
@@ -242,7 +255,8 @@ impl Cluster<'_> {
         self.with_key("start_limit", duration_value(limit))
     }
 
-    /// The simulated time after the faults in which the service must answer again. The default is 60 s.
+    /// The simulated time after the faults in which the service must answer again, and a script must return.
+    /// The default is 60 s.
     pub fn recovery_limit(self, limit: Duration) -> Self {
         self.with_key("recovery_limit", duration_value(limit))
     }
@@ -301,7 +315,7 @@ impl Cluster<'_> {
     ///
     /// # Panics
     ///
-    /// If the cluster lacks nodes or a client, a setting or a variable is invalid, a regression can't be read, or
+    /// If the cluster lacks nodes, has neither a client nor a script, a setting or a variable is invalid, a regression can't be read, or
     /// the test has run another `Cluster` before.
     #[track_caller]
     pub fn run(&self) -> Outcome {

@@ -5,6 +5,7 @@ use std::env;
 use std::sync::Arc;
 use std::time::Duration;
 
+use afterimage_cluster::NODES_MAX;
 use serde::Serialize;
 use toml::{Table, Value};
 
@@ -42,9 +43,10 @@ struct FileText<'a> {
     version: u32,
     #[serde(flatten)]
     keys: &'a Table,
-    workload: &'a Table,
+    workload: Option<&'a Table>,
     node: Vec<ProgramTable<'a>>,
-    adapter: [ProgramTable<'a>; 1],
+    adapter: Option<[ProgramTable<'a>; 1]>,
+    client: Option<[ProgramTable<'a>; 1]>,
 }
 
 #[derive(Serialize)]
@@ -52,6 +54,7 @@ struct ProgramTable<'a> {
     count: Option<usize>,
     command: &'a [String],
     serves: Option<Serves>,
+    after: Option<Vec<String>>,
     env: BTreeMap<String, String>,
 }
 
@@ -69,12 +72,15 @@ impl Description {
         if programs.groups.is_empty() {
             return Err("the cluster has no nodes: call `nodes` or `binaries`".to_owned());
         }
-        if !self.keys.contains_key("model") {
+        if !programs.has_client() {
             return Err(
                 "the cluster has no client, so nothing would be checked: call `register`, `kv`, \
-                 `set`, `queue`, `log` or `list_append`"
+                 `set`, `queue`, `log`, `list_append` or `script`"
                     .to_owned(),
             );
+        }
+        if !self.has_model() && !self.workload.is_empty() {
+            return Err("`operations` and `timeout` have no meaning for a script".to_owned());
         }
         let command =
             command_of_test(test).map_err(|why| format!("cannot find the test's binary: {why}"))?;
@@ -84,6 +90,10 @@ impl Description {
         afterimage_cluster::Cluster::of_test(SCENARIO, text, dir)
             .map(Arc::new)
             .map_err(without_line)
+    }
+
+    fn has_model(&self) -> bool {
+        self.keys.contains_key("model")
     }
 
     fn text(&self, programs: &Programs, test_command: &[String]) -> String {
@@ -102,20 +112,29 @@ impl Description {
                 count: Some(group.count),
                 command,
                 serves: self.serves.get(&index).copied(),
+                after: None,
                 env,
             }
         });
+        let client = |after| ProgramTable {
+            count: None,
+            command: test_command,
+            serves: None,
+            after,
+            env: playing(CLIENT),
+        };
+        let groups = programs.groups.iter();
+        let node_count = groups.fold(0, |sum, group| group.count.saturating_add(sum));
+        // The reader of the text refuses more nodes.
+        let hosts = (1..=node_count.min(NODES_MAX)).map(|number| format!("n{number}"));
+        let has_model = self.has_model();
         let file = FileText {
             version: 1,
             keys: &self.keys,
-            workload: &self.workload,
+            workload: has_model.then_some(&self.workload),
             node: nodes.collect(),
-            adapter: [ProgramTable {
-                count: None,
-                command: test_command,
-                serves: None,
-                env: playing(CLIENT),
-            }],
+            adapter: has_model.then(|| [client(None)]),
+            client: (!has_model).then(|| [client(Some(hosts.collect()))]),
         };
         toml::to_string(&file).expect("each value has a form in TOML")
     }

@@ -7,6 +7,8 @@ mod adapter;
 
 mod clients;
 
+mod script;
+
 mod panics;
 
 mod programs;
@@ -36,3 +38,4 @@ pub use self::cluster::Cluster;
 pub use self::description::Serves;
 pub use self::node::Node;
 pub use self::outcome::{Outcome, Violation};
+pub use self::script::{Script, ScriptError, ScriptResult};

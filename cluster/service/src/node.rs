@@ -20,6 +20,10 @@ impl Node {
         (1..=count).map(move |id| Node { id, count })
     }
 
+    pub(crate) fn number(self) -> u8 {
+        self.id
+    }
+
     /// Its number, from 1 on.
     pub fn id(self) -> u64 {
         self.id.into()

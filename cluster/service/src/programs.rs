@@ -45,7 +45,8 @@ pub struct NodeGroup<'a> {
 #[derive(Default)]
 pub struct Programs<'a> {
     pub groups: Vec<NodeGroup<'a>>,
-    client: Main<'a>,
+    /// The client of a model, or a script.
+    client: Option<Main<'a>>,
     /// Where the test has added each program.
     lines: Vec<&'static Location<'static>>,
     /// Unique within this process, and new after each change.
@@ -61,8 +62,16 @@ impl<'a> Programs<'a> {
 
     #[track_caller]
     pub fn set_client(&mut self, main: impl FnOnce(Node) -> ExitCode + Send + 'a) {
-        self.client.set(Some(Box::new(main)));
+        assert!(
+            self.client.is_none(),
+            "a cluster has one client or one script; move this one into a test of its own"
+        );
+        self.client = Some(Cell::new(Some(Box::new(main))));
         self.note_change();
+    }
+
+    pub fn has_client(&self) -> bool {
+        self.client.is_some()
     }
 
     #[track_caller]
@@ -127,7 +136,7 @@ impl<'a> Programs<'a> {
             (self.groups.iter()).flat_map(|group| std::iter::repeat_n(&group.program, group.count));
         let mut nodes = Node::all_of(u8::try_from(of_nodes.clone().count()).ok()?).zip(of_nodes);
         if *role == *self.role(CLIENT) {
-            return Some((nodes.next()?.0, &self.client));
+            return Some((nodes.next()?.0, self.client.as_ref()?));
         }
         match nodes.find(|(node, _)| *role == *self.role(&node.id().to_string()))? {
             (node, NodeProgram::Closure(main)) => Some((node, main)),
@@ -139,7 +148,12 @@ impl<'a> Programs<'a> {
 /// Says for each program of the cluster why a panic in it could stay unseen, if one could.
 pub fn hidden_panics(cluster: &afterimage_cluster::Cluster) -> Vec<String> {
     let binaries = (cluster.file.commands.iter()).filter(|command| !command.env.contains_key(ROLE));
-    let paths = binaries.flat_map(|command| command.named_paths(&cluster.source.dir).into_values());
+    let paths = binaries.flat_map(|command| {
+        let named = command.named_paths(&cluster.source.dir).into_iter();
+        // An argument such as `node` is only by chance the name of a program on the PATH.
+        let meant = named.filter(|(word, _)| *word == command.args[0] || word.contains('/'));
+        meant.map(|(_, path)| path)
+    });
     let doubt = |path: PathBuf| match panics::may_set_hook(&path) {
         Ok(false) => None,
         Ok(true) => Some(format!(

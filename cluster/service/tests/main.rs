@@ -9,6 +9,7 @@ mod mistakes;
 mod models;
 mod panic_hooks;
 mod programs;
+mod scripts;
 
 use std::panic::{AssertUnwindSafe, Location, catch_unwind};
 use std::path::Path;
@@ -45,7 +46,9 @@ fn cluster<'a>() -> Cluster<'a> {
 #[track_caller]
 fn place_of(mark: &str) -> String {
     let name = Path::new(Location::caller().file()).file_name().unwrap();
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests").join(name);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("tests")
+        .join(name);
     let source = fs::read_to_string(path).unwrap();
     let mut lines = (1..).zip(source.lines());
     let found = lines.find(|(_, line)| line.ends_with(&format!("// {mark}")));

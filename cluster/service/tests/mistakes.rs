@@ -97,7 +97,7 @@ fn a_wrong_description_is_refused_in_the_words_of_a_cluster_file() {
     fn checked() -> Cluster<'static> {
         journal().set(Journal::connect)
     }
-    let cases: [(Describe, &str); 9] = [
+    let cases: [(Describe, &str); 11] = [
         (
             || cluster().set(Journal::connect),
             "the cluster has no nodes",
@@ -106,6 +106,11 @@ fn a_wrong_description_is_refused_in_the_words_of_a_cluster_file() {
         (
             || checked().log(Journal::connect),
             "a cluster has one client",
+        ),
+        (|| checked().script(|_| ()), "a cluster has one client"),
+        (
+            || journal().script(|_| ()).operations(["read"]),
+            "`operations` and `timeout` have no meaning",
         ),
         (|| checked().nodes(7, |_| ()), "a cluster has 1 to 7 nodes"),
         (|| checked().serves(Serves::Never), "each node has `serves"),

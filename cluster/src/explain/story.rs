@@ -9,7 +9,7 @@ use afterimage_sim::verdict::Invariant;
 use afterimage_sim::walkthrough::{Note, Story, Tone};
 
 use super::whole_trace::WholeTrace;
-use crate::model::{Headline, LineKind, LogFocus, ProgramFinding};
+use crate::model::{Headline, LineKind, LogFocus, ProgramFinding, SCRIPT_VERB};
 
 const FAULTS_MAX: usize = 12;
 const OPERATIONS_MAX: usize = 8;
@@ -100,6 +100,7 @@ pub(super) fn tell(
                 Some(note(at, Tone::Fault, text))
             }),
     );
+    faults.extend(trace.script_notes());
     faults.retain(|note| trace.moment(note.at) < trace.moment(end));
     // Of many faults, those nearest to the first sign of the failure are shown.
     faults.sort_by_key(|note| (trace.moment(note.at).0.abs_diff(first_us), note.at));
@@ -197,6 +198,12 @@ impl WholeTrace<'_> {
             );
         }
         Some(text + ".")
+    }
+
+    fn script_notes(&self) -> impl Iterator<Item = Note> {
+        let lines = (self.events.len()..).zip(&self.programs.lines);
+        let of_script = lines.filter(|(_, (_, line))| line.verb == SCRIPT_VERB);
+        of_script.map(|(at, (_, line))| note(at, Tone::Fault, line.text.clone()))
     }
 
     fn crash_line(&self) -> Option<usize> {

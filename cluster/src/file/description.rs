@@ -61,6 +61,8 @@ pub struct ClusterFile {
     pub known: Vec<KnownText>,
     /// The report of a Rust panic in any log fails the run. A `#[test]` sets this, and a file has no key for it.
     pub(crate) fails_on_panic: bool,
+    /// The only client is the script of a `#[test]`. A file has no key for this either.
+    pub(crate) has_script: bool,
     /// What may be a mistake, each with its line.
     pub notes: Vec<String>,
 }

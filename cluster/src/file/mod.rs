@@ -225,6 +225,7 @@ fn read(text: &str, variables: &VariableValues) -> Result<ClusterFile, Mistake> 
         episodes: raw.episodes.as_ref().map_or(Ok(EPISODES), episodes)?,
         known: raw.known.clone(),
         fails_on_panic: false,
+        has_script: false,
         exempt_nodes,
         unasked_nodes,
         servers: nodes.len() as u32,

@@ -37,6 +37,7 @@ fn described(nodes: u8, faults: &[Fault]) -> ClusterFile {
         unasked_nodes: Vec::new(),
         known: Vec::new(),
         fails_on_panic: false,
+        has_script: false,
         commands: Vec::new(),
         runbook_commands: Vec::new(),
         notes: Vec::new(),

@@ -74,6 +74,10 @@ pub enum GapKind {
     ActionAbandoned,
     DamagedNodeDown,
     ControlUndecided,
+    ScriptUnanswered,
+    ScriptEarly,
+    ScriptBeforeRestart,
+    StepsAfterScript,
 }
 
 /// How the class of a gap follows from the runs that have left it open.
@@ -99,6 +103,7 @@ impl GapKind {
         const SERVES: &str = "let the clients ask that node; if it need not answer, set its `serves` to \"as-leader\" or \"never\"";
         const KEEP_ASKING: &str = "keep asking the nodes and evaluating an `always` until the end, or check the data in a [final] or an `eventually_` command";
         const SPARE_COMMANDS: &str = "move the test commands to a client, which no fault kills, or make the check an `eventually_` command";
+        const KEEP_SCRIPTING: &str = "let the script go on until `faults_have_ended` and then check the nodes, or call `faults([])` if it needs only its own faults";
         match self {
             NoWorkload => (CLOSABLE, "the file has no `model`, and no assertion that can fail was evaluated under a workload",
                 "add a `model` and an [[adapter]], a test template, a [final] that checks the data, or an `always` assertion beside a client that reaches the nodes, or in a node that keeps writing"),
@@ -148,6 +153,11 @@ impl GapKind {
                 "see its last words and the row `refused`: repair the crash, or turn off what needs the refused call"),
             UnwatchedStores => (BLIND, "{} synced mapped pages again after a failed sync, and it could not be seen whether it had stored them again",
                 "use Linux 6.7 with `userfaultfd`, and store the pages again in a map that lasts until their sync; or leave `io-error` out of `faults`"),
+            ScriptUnanswered => (CLOSABLE, "no node has sent any data to the script",
+                "let the script ask the nodes, and check their answers"),
+            ScriptEarly => (CLOSABLE, "the script has got no data from the nodes after a fault of the plan", KEEP_SCRIPTING),
+            ScriptBeforeRestart => (CLOSABLE, "the script has got no data from the nodes after the plan has restarted a node", KEEP_SCRIPTING),
+            StepsAfterScript => (SAMPLED, "the script returned before the last steps of the plan", ""),
             SparseWrites => (SAMPLED, "less than one write a second succeeded during the faults; perhaps the cluster was mostly down", ""),
             FaultsEndedEarly => (SAMPLED, "the faults ended early, because writes did not resume within the plan's `stuck_ms`", ""),
             SilentNode => (SAMPLED, "a node has sent nothing since its last restart", ""),
@@ -260,6 +270,7 @@ impl RunGaps {
             let kind = match gap.kind {
                 GapKind::UncheckedFaults => GapKind::UncheckedRestarts,
                 GapKind::EndUnchecked => GapKind::EndUncheckedAfterRestart,
+                GapKind::ScriptEarly => GapKind::ScriptBeforeRestart,
                 _ => continue,
             };
             if state == GapState::Open {
@@ -317,6 +328,7 @@ mod tests {
         for (of_faults, of_restarts) in [
             (UncheckedFaults, UncheckedRestarts),
             (EndUnchecked, EndUncheckedAfterRestart),
+            (ScriptEarly, ScriptBeforeRestart),
         ] {
             let after_restart = |is_open| {
                 let mut gaps = RunGaps::default();

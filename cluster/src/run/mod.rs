@@ -42,6 +42,7 @@ mod quotes;
 mod readiness;
 mod recovery;
 mod roster;
+mod script;
 mod sites;
 mod stage;
 mod stalls;

@@ -66,14 +66,15 @@ impl Readiness {
         }
     }
 
-    /// Whether nothing but their being up shows that the nodes are at work. Test commands start later
-    /// than the faults, and an image need not have assertions. A client must show that it works.
+    /// Whether nothing but their being up shows that the nodes are at work. Test commands and a script
+    /// start with the faults, and an image need not have assertions. Any other client must show that it works.
     pub fn awaits_only_nodes(&self, has_test_commands: bool) -> bool {
         let commands = || self.cluster.commands.iter();
         let has_only_images = commands()
             .any(|command| command.role.is_node() && command.image.is_some())
             && !commands().any(|command| command.role.is_client());
-        self.cluster.model.is_none() && (has_test_commands || has_only_images)
+        self.cluster.model.is_none()
+            && (has_test_commands || has_only_images || self.cluster.has_script)
     }
 
     /// A program has written a line of an SDK.

@@ -5,7 +5,7 @@ use afterimage_host::NodeId;
 use afterimage_sim::plan::Milestone;
 
 use super::ProgramRun;
-use crate::model::{GuestRole, excerpt};
+use crate::model::{GuestRole, ScriptOrder, excerpt};
 use crate::run::adapters::{AdapterTask, Adapters, Completed, Outgoing};
 use crate::run::health::note_faults;
 use crate::run::stage::Stage;
@@ -86,6 +86,8 @@ impl ProgramRun {
     pub(super) fn is_for_history(&self, id: NodeId, line: &str) -> bool {
         if self.is_adapter(id) {
             line.trim_start().starts_with('{')
+        } else if self.is_script(id) {
+            line.starts_with(ScriptOrder::START)
         } else {
             self.workload.is_for_history(line)
         }
@@ -100,6 +102,8 @@ impl ProgramRun {
                     self.reject_client(id, &format!("{role} has given a bad answer {why}: {line}"));
                 }
             }
+        } else if self.is_script(id) {
+            self.take_script_line(id, line);
         } else if self.cluster.model.is_none() {
             let why = format!(
                 "{role} has printed an operation, but the file has no `model` to check it against: {line}"

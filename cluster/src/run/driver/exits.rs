@@ -32,6 +32,12 @@ impl ProgramRun {
                 let wait_us = self.adapters_mut().note_exit(id);
                 self.replace_adapter(id, &status.to_string(), wait_us);
             }
+            _ if self.is_script(id) => {
+                self.kill_guest(id);
+                let why =
+                    format!("the script's process has ended ({status}) before the script returned");
+                self.give_up(&why, &[id]);
+            }
             role => {
                 self.kill_guest(id);
                 let why =

@@ -13,6 +13,7 @@ mod network;
 mod output;
 mod processes;
 mod report;
+mod script;
 mod stages;
 mod steps;
 
@@ -45,6 +46,7 @@ use super::operator::Operator;
 use super::readiness::{Readiness, SetupEvent};
 use super::recovery::{Recovery, Suspect};
 use super::roster::Roster;
+use super::script::Script;
 use super::sites::Sites;
 use super::stage::Stage;
 use super::startup::Startup;
@@ -73,6 +75,7 @@ pub(super) struct ProgramRun {
     adapters: Option<Adapters>,
     /// Present if test templates are the workload.
     composer: Option<Composer>,
+    script: Option<Script>,
     operator: Operator,
 
     // How far the run has come.
@@ -133,6 +136,7 @@ impl ProgramRun {
             jobs: Jobs::default(),
             adapters,
             composer: Composer::new(commands, plan.seed, cluster.recovery_limit_ms * 1000),
+            script: Script::new(cluster, &guests),
             operator: Operator::new(cluster),
             stage: Stage::Starting,
             startup: Startup::new(cluster),
@@ -208,6 +212,7 @@ impl ProgramRun {
         self.review_majority();
         self.review_startup();
         self.review_test_commands();
+        self.review_script();
         self.review_early_end();
         self.review_stage();
         self.report_panic();
@@ -364,6 +369,9 @@ impl Members for ProgramRun {
 
     fn end_faults(&mut self) {
         world::heal_network(self, |_| false);
+        if let Some(script) = &self.script {
+            script.keep_partitions(&mut self.world.net);
+        }
         for node in Vec::from_iter(self.world.active()) {
             self.heal_program(node);
             world::heal_machine(self, node);

@@ -110,7 +110,7 @@ impl ProgramRun {
         let is_cut = self.world.net.is_cut(sides.0, sides.1);
         match (sender, receiver) {
             _ if segment.packet.kind() == PacketKind::Ack => {}
-            _ if is_cut && sides != (from, to) => {
+            _ if is_cut && !(sender.is_node() && receiver.is_node()) => {
                 self.record(None, TraceEvent::Fault { kind: "partition" });
                 for step in Vec::from_iter(self.world.net.cutting_steps(sides)) {
                     self.world.recorder.credit_step(step);

@@ -123,7 +123,9 @@ impl ProgramRun {
 
     /// Such a run is meant to show that the system works at all, so it can pass.
     fn is_calm(&self) -> bool {
-        self.world.plan.steps.is_empty() && self.world.plan.kinds(&BTreeMap::new()).is_empty()
+        self.world.plan.steps.is_empty()
+            && self.world.plan.kinds(&BTreeMap::new()).is_empty()
+            && !(self.script.as_ref()).is_some_and(|script| script.has_caused_faults)
     }
 
     /// Kills all programs. Returns the nodes' files if they are wanted, and if the simulation is sound.
@@ -185,7 +187,12 @@ impl ProgramRun {
             .as_ref()
             .is_some_and(|composer| composer.has_tested);
         let fault_us = gaps::first_fault_to_check_us(&world.plan, guests, self.readiness.ready_us);
-        gaps::add_of_checks(&mut all, cluster, guests, assertions, has_tested, fault_us);
+        match &self.script {
+            Some(script) => script.add_gaps(&mut all, world, guests, fault_us),
+            None => {
+                gaps::add_of_checks(&mut all, cluster, guests, assertions, has_tested, fault_us)
+            }
+        }
         gaps::add_of_assertions(&mut all, guests, assertions);
         all.open_if(self.readiness.is_setup_late, GapKind::LateSetup);
         if cluster.model.is_some() {

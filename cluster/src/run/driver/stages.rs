@@ -158,7 +158,8 @@ impl ProgramRun {
             unserved: (self
                 .workload
                 .review_service(&self.guests, now_us, since_us, limit_us))
-            .or_else(|| self.startup.unhealthy_node(&self.guests)),
+            .or_else(|| self.startup.unhealthy_node(&self.guests))
+            .or_else(|| self.script.as_ref()?.unfinished()),
             silent: nodes().find(|node| !node.has_sent_data).map(|node| node.id),
             hanging: hanging.and_then(|node| Some((node.id, node.started_us?))),
             lacks_reads: self.workload.has_unread_keys() && last_reader.is_none(),
