@@ -12,6 +12,7 @@ fn main() {
     println!("cargo::rustc-check-cfg=cfg(preload)");
     println!("cargo::rerun-if-changed=preload");
     println!("cargo::rerun-if-changed=src/mount/codes.rs");
+    println!("cargo::rerun-if-changed=src/source/tasks/table.rs");
     let directory = PathBuf::from(env::var_os("OUT_DIR").expect("cargo sets it"));
     let library = directory.join("preload.so");
     if let Err(error) = build(&library) {

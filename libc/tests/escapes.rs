@@ -43,6 +43,21 @@ fn a_raw_system_call_is_simulated_unless_it_is_for_a_real_file() {
 }
 
 #[test]
+fn a_call_of_tokios_pool_has_an_unknown_caller() {
+    let mount = mount("/sim");
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .build()
+        .unwrap();
+    on(&SimFs::new(1), || {
+        let write = tokio::fs::write("/sim/a", "x");
+        runtime.block_on(write).unwrap_err();
+    });
+    let escapes = mount.take_escapes();
+    let place = " at an unknown caller of a thread pool: ";
+    assert!(escapes[0].contains(place), "{escapes:?}");
+}
+
+#[test]
 fn what_the_disk_lacks_is_reported() {
     let mount = mount("/sim");
     on(&SimFs::new(1), || {

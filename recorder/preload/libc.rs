@@ -7,6 +7,7 @@ use core::ptr::{NonNull, null_mut};
 pub type Stream = *mut c_void;
 pub type Setvbuf = unsafe extern "C" fn(Stream, *mut c_char, c_int, usize) -> c_int;
 type Handler = Option<extern "C" fn()>;
+type FrameHandler = unsafe extern "C" fn(*mut c_void, *mut c_void) -> c_int;
 
 /// The addresses of libc's symbols, in the order of the table below.
 #[repr(C)]
@@ -19,6 +20,10 @@ pub struct Libc {
     pub io_setvbuf: Option<Setvbuf>,
     register_atfork: Option<extern "C" fn(Handler, Handler, Handler, *mut c_void) -> c_int>,
     pthread_atfork: Option<extern "C" fn(Handler, Handler, Handler) -> c_int>,
+    pub memalign: Option<extern "C" fn(usize, usize) -> *mut c_void>,
+    /// This and the next are of `libgcc_s`.
+    pub unwind_backtrace: Option<unsafe extern "C" fn(FrameHandler, *mut c_void) -> c_int>,
+    pub unwind_get_ip: Option<unsafe extern "C" fn(*mut c_void) -> usize>,
 }
 
 // The loader leaves a weak symbol null if no library has it. Stable Rust can't declare one.
@@ -29,7 +34,7 @@ core::arch::global_asm!(
     ".globl AFTERIMAGE_LIBC",
     ".hidden AFTERIMAGE_LIBC",
     "AFTERIMAGE_LIBC:",
-    ".irp name, __errno_location, stdout, getenv, dlsym, _IO_setvbuf, __register_atfork, pthread_atfork",
+    ".irp name, __errno_location, stdout, getenv, dlsym, _IO_setvbuf, __register_atfork, pthread_atfork, memalign, _Unwind_Backtrace, _Unwind_GetIP",
     ".weak \\name",
     ".quad \\name",
     ".endr",

@@ -21,6 +21,10 @@ mod kernel;
 mod libc;
 mod node;
 pub mod output;
+#[path = "../src/source/tasks/table.rs"]
+#[allow(dead_code)] // Only the recorder needs the name of the symbol.
+mod table;
+pub mod tasks;
 
 use core::ffi::{c_char, c_int, c_long, c_void};
 

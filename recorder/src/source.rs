@@ -5,11 +5,12 @@
 //! unwinds the stack and returns an ID for it. When the program has ended, [`Sampler::frames`]
 //! resolves the stacks to names and lines.
 //!
-//! The functions of Python, Node and Java are not on that stack. `runtime` finds those.
+//! The functions of Python, Node and Java are not on that stack. `runtime` finds those. Nor is the
+//! code that has given a job to tokio's pool, which `tasks` finds.
 //!
 //! Limitations:
 //! - A function that ends by calling another (a tail call) has left the stack.
-//! - Work handed to a thread pool shows the pool's thread, not the code that asked, except in Node.
+//! - Work handed to another thread pool than tokio's or Node's shows only the pool's thread.
 //! - A Go program that was linked with `-s -w` has no names.
 //! - aarch64 is unsupported. The kernel reports neither the frame pointer nor the link register of
 //!   a blocked thread, so the caller of a system call's wrapper is unknown.
@@ -24,6 +25,7 @@ mod memory;
 mod module;
 mod names;
 mod runtime;
+mod tasks;
 mod unwind;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,7 +37,7 @@ pub use afterimage_disk::explain::user_frame;
 pub use atomics::atomic_offsets;
 
 use crate::lock;
-use crate::recording::Frame;
+use crate::recording::{Frame, Origin};
 use memory::{Process, Registers, Thread};
 use module::Modules;
 use runtime::{Caller, Hook, Line, Reader};
@@ -54,13 +56,22 @@ pub struct Sampler {
     native_stacks: Mutex<BTreeMap<Vec<Site>, u32>>,
     /// Those that were sampled after the setup. Naming the others would read this tool's own binary.
     needed_stacks: Mutex<BTreeSet<u32>>,
-    /// The ID of each distinct stack: a native one, and the frames of a runtime that led to it.
-    stacks: Mutex<BTreeMap<(u32, Vec<Line>), u32>>,
+    /// The ID of each distinct stack.
+    stacks: Mutex<BTreeMap<Sample, u32>>,
     hook: OnceLock<Result<Hook, String>>,
     /// Why a runtime has no lines, by its process and name.
     without_lines: Mutex<BTreeMap<(u32, &'static str), String>>,
     sites: Mutex<BTreeMap<u32, u64>>,
     missed: Mutex<BTreeMap<String, u64>>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Sample {
+    native: u32,
+    /// The frames of a runtime that led to the native stack.
+    lines: Vec<Line>,
+    /// The native stack that has asked for the thread's job.
+    requester: Option<u32>,
 }
 
 impl Sampler {
@@ -141,7 +152,8 @@ impl Sampler {
         use std::hash::{DefaultHasher, Hash, Hasher};
         *lock(&self.sites).entry(id).or_insert_with(|| {
             let paths = self.modules.paths();
-            let (native, lines) = with_number(&self.stacks, id).unwrap_or_default();
+            // Whether the requester is found can depend on the timing.
+            let Sample { native, lines, .. } = with_number(&self.stacks, id).unwrap_or_default();
             let mut hasher = DefaultHasher::new();
             // Generated code is at another address in each run, and so may be what is found above.
             for site in with_number(&self.native_stacks, native).unwrap_or_default() {
@@ -180,9 +192,15 @@ impl Sampler {
         }
         let native = names::of(native, &self.modules);
         let dir = std::env::current_dir().unwrap_or_default();
-        let frames = stacks.into_iter().map(|(number, lines)| {
-            let outer: Vec<_> = lines.iter().map(|line| line.to_frame(&dir)).collect();
-            let mut frames = native[number as usize].clone();
+        let frames = stacks.into_iter().map(|sample| {
+            let outer = Vec::from_iter(sample.lines.iter().map(|line| line.to_frame(&dir)));
+            let mut frames = native[sample.native as usize].clone();
+            if let Some(request) = sample.requester.map(|number| &native[number as usize])
+                && Origin(&frames).has_unknown_caller()
+                && Origin(request).requesting_line().is_some()
+            {
+                frames.extend_from_slice(request);
+            }
             // Native code that the user's script has called is a library to it.
             if outer.iter().any(|frame| !frame.library) {
                 for frame in &mut frames {
@@ -211,9 +229,13 @@ impl Sampler {
                     call,
                     hook: self.hook.get(),
                 };
-                let lines = self.lines(&thread.process, &caller);
-                lock(&self.needed_stacks).insert(native);
-                return Ok(number_of(&self.stacks, (native, lines)));
+                let sample = Sample {
+                    native,
+                    lines: self.lines(&thread.process, &caller),
+                    requester: self.requester(&thread.process, tid, at),
+                };
+                lock(&self.needed_stacks).extend([native].into_iter().chain(sample.requester));
+                return Ok(number_of(&self.stacks, sample));
             }
             self.forget(&thread.process);
         }
@@ -229,6 +251,15 @@ impl Sampler {
         let number = number_of(&self.native_stacks, stack.sites);
         lock(&process.known_stacks).add(at, stack.returns, number);
         Some(number)
+    }
+
+    fn requester(&self, process: &Process, tid: u32, at: Registers) -> Option<u32> {
+        // The main thread runs no job, but it may hold the handle of one.
+        if tid == process.pid {
+            return None;
+        }
+        let sites = tasks::requester(process, &Reader::new(process, &self.modules), at.sp)?;
+        Some(number_of(&self.native_stacks, sites))
     }
 
     /// The frames that a runtime of the process has for the calling thread.

@@ -2,7 +2,11 @@
 //! is library code, so the kind of library is told from the text that `place.rs` gave it.
 
 use super::place::{is_runtime, is_start_up};
+use super::pools::{is_of_pool, is_shared_crate};
 use super::{Frame, Recording};
+
+/// The place of an operation that a pool has made, if the stack does not show who has asked for it.
+pub const UNKNOWN_CALLER: &str = "an unknown caller of a thread pool";
 
 #[derive(Clone, Copy, PartialEq)]
 enum Code {
@@ -15,7 +19,7 @@ enum Code {
     Address,
     /// A script that an installer has generated to start a package.
     Launcher,
-    /// A standard library, an interpreter, start-up code, or ours.
+    /// A standard library, an interpreter, a thread pool, start-up code, or ours.
     Runtime,
 }
 
@@ -34,12 +38,14 @@ fn code_of(frame: &Frame) -> Code {
         };
     }
     match head.rsplit_once(':') {
+        _ if is_of_pool(frame) => Code::Runtime,
         Some((file, _)) if frame.library && is_package(file) => Code::PackageLine,
         Some(_) if frame.library => Code::Runtime,
         Some((file, _)) if tail == "<module>" && is_launcher(file) => Code::Launcher,
         Some((file, _)) if is_start_up(file, tail) => Code::Runtime,
         Some(_) => Code::OwnLine,
         None if is_system(tail) || is_start_up("", head) => Code::Runtime,
+        None if frame.library && is_shared_crate(tail) => Code::Runtime,
         None if frame.library => Code::Address,
         None => Code::Function,
     }
@@ -90,16 +96,52 @@ impl<'a> Origin<'a> {
         codes.find_map(|code| self.innermost(code))
     }
 
-    /// The user's innermost line, or else that of a dependency, or else the name of a function.
+    /// Whether a pool has made the operation, and no frame tells for whom.
+    pub fn has_unknown_caller(self) -> bool {
+        self.best().is_none() && self.0.iter().any(is_of_pool)
+    }
+
+    /// The user's innermost line, or else that of a dependency, or else the name of a function, or else
+    /// [`UNKNOWN_CALLER`] for the work of a pool.
     pub fn place(self) -> Option<&'a str> {
-        Some(&self.0[self.best()?].place)
+        let known = self.best().map(|best| &*self.0[best].place);
+        known.or_else(|| self.has_unknown_caller().then_some(UNKNOWN_CALLER))
+    }
+
+    /// The user's innermost line, if it has led to this very call. A line that only runs an executor has not: any
+    /// task can be above it.
+    pub fn own_line(self) -> Option<&'a str> {
+        let line = self.innermost(Code::OwnLine)?;
+        (!self.calls_below(line, &["block_on"])).then_some(&self.0[line].place)
+    }
+
+    /// [`Origin::own_line`], if this is the stack of a call that gives a job to tokio's pool.
+    pub fn requesting_line(self) -> Option<&'a str> {
+        const SPAWNERS: [&str; 3] = ["spawn_task", "spawn_blocking", "spawn_mandatory_blocking"];
+        // These jobs are the workers of the runtime, which run the tasks of others.
+        const LAUNCHERS: [&str; 2] = ["launch", "block_in_place"];
+        let line = self.innermost(Code::OwnLine)?;
+        (self.own_line())
+            .filter(|_| self.calls_below(line, &SPAWNERS) && !self.calls_below(line, &LAUNCHERS))
+    }
+
+    /// Whether the frame at `outer` has called one of these functions. A frame without a line begins with its function.
+    fn calls_below(self, outer: usize, functions: &[&str]) -> bool {
+        let mut words = self.0[..outer].iter().flat_map(|it| it.place.split(' '));
+        words.any(|word| functions.contains(&word))
     }
 
     /// [`Origin::place`], and the line of the dependency that it has called.
     pub(crate) fn describe(self) -> Option<String> {
         let (place, called) = (self.place()?, self.innermost(Code::PackageLine));
+        let starts_thread = |frame: &Frame| frame.place.ends_with(" in thread_start");
+        // The dependency may be a pool that `pools.rs` does not know, or only pass the call on to one.
+        let is_on_its_own = called.is_some()
+            && called == self.best()
+            && (self.0.iter()).any(|frame| is_of_pool(frame) || starts_thread(frame));
         Some(match called.filter(|_| called < self.best()) {
             Some(called) => format!("{place}, through {}", self.0[called].place),
+            None if is_on_its_own => format!("{place}, for an unknown caller"),
             None => place.to_owned(),
         })
     }
@@ -165,12 +207,62 @@ mod tests {
             "~backtrace-0.3.1/src/a.rs:1 in trace|~afterimage-disk-0.1.1/src/b.rs:2 in write",
             "~syscall/asm_linux_amd64.s:35 in Syscall6|~FileOutputStream.java:3 in write",
         ] {
-            let frames = Vec::from_iter(stack.split('|').map(|place| Frame {
-                place: place.trim_matches(['~', '!']).to_owned(),
-                library: place.starts_with('~'),
-            }));
             let expected = stack.split('|').position(|place| place.ends_with('!'));
-            assert_eq!(Origin(&frames).best(), expected, "{stack}");
+            assert_eq!(Origin(&frames_of(stack)).best(), expected, "{stack}");
         }
+    }
+
+    #[test]
+    fn the_work_of_a_pool_has_an_unknown_caller() {
+        for stack in [
+            "~std/src/fs.rs:1 in write|~tokio-1.55.1/src/fs/write.rs:2 in write|__rust_try in kv",
+            "~sync_all in std|~poll in tokio|~__rust_try in kv|~thread_start in std",
+            "~std/src/fs.rs:1 in rename|~async-fs-2.1.0/src/lib.rs:2|~blocking-1.6.0-rc.1/src/lib.rs:3",
+            "~fsync in libc.so.6|~/usr/lib/python3.13/concurrent/futures/thread.py:58 in run",
+            "~fsync in libc.so.6|~c++/14/future:1437 in operator()",
+        ] {
+            let frames = frames_of(stack);
+            let described = Origin(&frames).describe();
+            assert_eq!(described.as_deref(), Some(UNKNOWN_CALLER), "{stack}");
+            // Such a stack is the same for all callers, so it must not merge their findings.
+            assert_eq!(Origin(&frames).call_site(), [""; 0], "{stack}");
+        }
+        for (stack, expected) in [
+            ("~write in libc.so.6|~sed+0x7a", None),
+            (
+                "src/a.rs:1 in job|~rayon-core-1.13.0/src/job.rs:2",
+                Some("src/a.rs:1 in job"),
+            ),
+            (
+                "~new-pool-0.1.0/src/a.rs:1 in run|~std/src/sys/thread/unix.rs:2 in thread_start",
+                Some("new-pool-0.1.0/src/a.rs:1 in run, for an unknown caller"),
+            ),
+        ] {
+            assert_eq!(Origin(&frames_of(stack)).describe().as_deref(), expected);
+        }
+    }
+
+    #[test]
+    fn a_line_that_only_starts_or_runs_tokio_has_requested_nothing() {
+        for (inner, is_request) in [
+            ("~spawn_blocking in tokio|~asyncify in tokio", true),
+            ("~spawn_blocking in tokio|~launch in tokio", false),
+            (
+                "~spawn_task in tokio|~dep-1.0.0/a.rs:1|~block_on in tokio",
+                false,
+            ),
+            ("~unlock in std", false),
+        ] {
+            let frames = frames_of(&format!("{inner}|src/a.rs:1 in f|~block_on in tokio"));
+            let expected = is_request.then_some("src/a.rs:1 in f");
+            assert_eq!(Origin(&frames).requesting_line(), expected, "{inner}");
+        }
+    }
+
+    fn frames_of(stack: &str) -> Vec<Frame> {
+        Vec::from_iter(stack.split('|').map(|place| Frame {
+            place: place.trim_matches(['~', '!']).to_owned(),
+            library: place.starts_with('~'),
+        }))
     }
 }

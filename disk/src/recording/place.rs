@@ -2,6 +2,10 @@
 //! such as `src/main.rs:8 in save`, and whether it is library code. Reports prefer the user's code.
 
 use super::Frame;
+use super::pools::shared_crate;
+
+/// How the names of the functions that Rust's compiler adds begin, such as `__rust_try`.
+const RUST_GLUE: &str = "__rust_";
 
 /// A place with a known source line: `src/main.rs:8 in save_metas`. `names` are candidates for the
 /// function's name, best first. `dir` is where the compiler ran, and `module` is the binary's name.
@@ -30,13 +34,17 @@ pub fn with_line(
 }
 
 /// A place in a binary without source lines: `sqlite3_step in libsqlite3.so.0`, or the address if
-/// the function has no name.
+/// the function has no name. A function of Rust's standard library or of a pool has its crate: `write in std`.
 pub fn without_line(symbol: Option<&str>, module: &str, address: u64) -> Frame {
     match symbol.and_then(short_name) {
-        Some(name) => Frame {
-            place: format!("{name} in {module}"),
-            library: is_runtime(module),
-        },
+        Some(name) => {
+            let shared = symbol.and_then(shared_crate);
+            let shared = shared.filter(|_| !is_runtime(module));
+            Frame {
+                place: format!("{name} in {}", shared.unwrap_or(module)),
+                library: shared.is_some() || is_runtime(module) || name.starts_with(RUST_GLUE),
+            }
+        }
         None => Frame {
             place: format!("{module}+{address:#x}"),
             library: true,
@@ -108,7 +116,7 @@ pub fn is_runtime(module: &str) -> bool {
 /// information of their own. `file` may be empty.
 pub(super) fn is_start_up(file: &str, function: &str) -> bool {
     const FUNCTIONS: &str = "_start _start_c _dl_start_user start_thread clone3 __clone __clone3";
-    const PREFIXES: [&str; 4] = ["__libc_", "__GI_", "_IO_", "libc_start_"];
+    const PREFIXES: [&str; 5] = ["__libc_", "__GI_", "_IO_", "libc_start_", RUST_GLUE];
     let is_native = file.is_empty() || [".c", ".h", ".S", ".s"].iter().any(|it| file.ends_with(it));
     is_native
         && (FUNCTIONS.split(' ').any(|it| it == function)

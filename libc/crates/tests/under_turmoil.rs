@@ -114,7 +114,7 @@ fn tokio_fs_needs_threads_to_be_allowed() {
     write().unwrap_err();
     let escapes = mount.take_escapes();
     assert!(
-        escapes[0].contains("at tokio-1") && escapes[0].contains("allow_threads"),
+        escapes[0].contains("at an unknown caller") && escapes[0].contains("allow_threads"),
         "{escapes:?}"
     );
     let _mount = mount.allow_threads();
@@ -122,7 +122,7 @@ fn tokio_fs_needs_threads_to_be_allowed() {
 }
 
 #[test]
-fn tokio_fs_loses_the_same_writes_at_the_same_lines_each_time() {
+fn tokio_fs_loses_the_same_writes_of_an_unknown_caller_each_time() {
     let _mount = mount("/sim").allow_threads();
     let run = || {
         let (mut sim, disk) = (turmoil::Builder::new().build(), HostDisk::new(3));
@@ -140,8 +140,7 @@ fn tokio_fs_loses_the_same_writes_at_the_same_lines_each_time() {
     };
     let first = run();
     for row in &first.0 {
-        let file = ["write.rs", "rename.rs"][usize::from(row.contains("rename "))];
-        assert!(row.contains(&format!("src/fs/{file}")), "{first:#?}");
+        assert!(row.contains("at an unknown caller"), "{first:#?}");
     }
     assert!(!first.0.is_empty());
     (0..20).for_each(|_| assert_eq!(run(), first));

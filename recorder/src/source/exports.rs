@@ -1,4 +1,5 @@
-//! Looks up the dynamic symbols by which `runtime.rs` recognizes and reads a language's runtime.
+//! Looks up the dynamic symbols by which `runtime.rs` recognizes and reads a language's runtime, and
+//! the table of `tasks.rs`.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,9 @@ pub(super) fn of<'a>(file: &impl Object<'a>) -> BTreeMap<&'static str, u64> {
     let (Some(symbols), Some(names)) = (section(".dynsym"), section(".dynstr")) else {
         return BTreeMap::new();
     };
-    let wanted: Vec<_> = super::runtime::symbols().collect();
+    let wanted: Vec<_> = super::runtime::symbols()
+        .chain([super::tasks::SYMBOL])
+        .collect();
     let exports = symbols.as_chunks::<ENTRY>().0.iter().filter_map(|entry| {
         let name = names.get(u32::from_le_bytes(*entry.first_chunk()?) as usize..)?;
         let is_it = |it: &str| name.get(it.len()) == Some(&0) && name.starts_with(it.as_bytes());
