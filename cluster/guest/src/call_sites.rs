@@ -3,13 +3,16 @@
 mod pool;
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 use std::path::Path;
 
+use afterimage_disk::disk::SyncTarget;
 use afterimage_disk::recording::Frame;
 use afterimage_recorder::source::Sampler;
 
 use self::pool::PoolJobs;
-use crate::interface::{Container, Site};
+use crate::interface::{Activity, Container, Site};
+use crate::objects::ObjectId;
 use crate::tracee::Tracee;
 
 /// A thread, and the ID under which it knows itself.
@@ -27,18 +30,18 @@ pub struct CallSites {
     pub pool: PoolJobs,
     /// The number and the site of the latest operation that has one.
     pub latest: Option<(u64, Site)>,
-    /// The [`Site::requester`] of the latest sync.
-    pub sync_requester: Option<u64>,
+    /// What the simulator has not taken yet. `None` if it has not asked for that.
+    pub activity: Option<Vec<Activity>>,
 }
 
 impl CallSites {
-    pub fn new(data_dir: &Path) -> Self {
+    pub fn new(data_dir: &Path, notes_activity: bool) -> Self {
         CallSites {
             sampler: Sampler::new(data_dir),
             requests: Sampler::new(data_dir),
             pool: PoolJobs::default(),
             latest: None,
-            sync_requester: None,
+            activity: notes_activity.then(Vec::new),
         }
     }
 
@@ -57,9 +60,29 @@ impl CallSites {
         self.latest = site.map(|site| (operation, site));
     }
 
-    /// A sync of the caller begins or ends. It takes effect at one of those times.
-    pub fn note_sync(&mut self, caller: Caller) {
-        self.sync_requester = self.pool.work(caller.id);
+    /// The caller is stopped in a sync.
+    pub fn note_sync(&mut self, caller: Caller, target: SyncTarget) {
+        if let Some(activity) = &mut self.activity
+            && let Some(own) = stack_hash(&self.sampler, caller)
+        {
+            let requester = self.pool.work(caller.id);
+            let site = Site { own, requester };
+            activity.push(Activity::Sync { target, site });
+        }
+    }
+
+    /// The caller is stopped in the call that sends.
+    pub fn note_send(&mut self, caller: Caller, socket: ObjectId, to: Ipv4Addr) {
+        if let Some(activity) = &mut self.activity {
+            let stack = stack_hash(&self.sampler, caller);
+            activity.push(Activity::Send { socket, to, stack });
+        }
+    }
+
+    pub fn note_receive(&mut self, socket: ObjectId) {
+        if let Some(activity) = &mut self.activity {
+            activity.push(Activity::Receive { socket });
+        }
     }
 
     /// The caller is stopped in the call that starts or wakes the thread `helper`.

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::sync::Arc;
 
-use afterimage_disk::disk::Keep;
+use afterimage_disk::disk::{Keep, SyncTarget};
 
-use crate::objects::Packet;
+use crate::objects::{ObjectId, Packet};
 
 /// The properties of a machine that outlast its restarts.
 #[derive(Debug, Clone)]
@@ -178,6 +178,21 @@ pub struct Site {
     pub own: u64,
     /// The call that has started or woken a thread for this work, if the thread may be of tokio's pool.
     pub requester: Option<u64>,
+}
+
+/// A call that tells whether a reply has preceded a sync.
+#[derive(Debug)]
+pub enum Activity {
+    /// An `fsync` or an `fdatasync` begins or ends.
+    Sync { target: SyncTarget, site: Site },
+    /// The program has read data of another machine.
+    Receive { socket: ObjectId },
+    Send {
+        socket: ObjectId,
+        to: Ipv4Addr,
+        /// The hash of the stack, as in [`Site::own`].
+        stack: Option<u64>,
+    },
 }
 
 /// Why a machine can't go on. None of these is a verdict on the program.

@@ -22,8 +22,8 @@ mod tracer_thread;
 mod vdso;
 
 pub use interface::{
-    ASSERTIONS_PATH, Conditions, Container, Core, Event, GuestError, Layer, LayerEntry,
+    ASSERTIONS_PATH, Activity, Conditions, Container, Core, Event, GuestError, Layer, LayerEntry,
     LayerLosses, Program, Setup, Site, Stream,
 };
 pub use machine::Machine;
-pub use objects::{Packet, PacketKind};
+pub use objects::{ObjectId, Packet, PacketKind};

@@ -13,7 +13,7 @@ use crate::call_sites::CallSites;
 use crate::data_dir::FileAttributes;
 use crate::harshness::Harshness;
 use crate::interface::{
-    Conditions, Core, Event, GuestError, LayerLosses, Program, Setup, Site, Stream,
+    Activity, Conditions, Core, Event, GuestError, LayerLosses, Program, Setup, Site, Stream,
 };
 use crate::kernel::{Cores, Kernel, System, Turns};
 use crate::memory::SECOND_NS;
@@ -213,7 +213,7 @@ impl Machine {
     ) -> Result<Vec<Event>, GuestError> {
         self.set_wall_clock(conditions.clock_ahead_ms);
         if let Some(sites) = &mut self.hardware.sites {
-            (sites.latest, sites.sync_requester) = (None, None);
+            sites.latest = None;
         }
         let now_ns = self.advance(now_us);
         self.hardware.objects.advance(now_ns);
@@ -403,9 +403,9 @@ impl Machine {
         cores.crashes.iter().cloned().chain(running).collect()
     }
 
-    /// From now on, [`Machine::site_of`] has answers.
-    pub fn find_sites(&mut self) {
-        self.hardware.sites = Some(CallSites::new(self.data_dir()));
+    /// From now on, [`Machine::site_of`] has answers, and so has [`Machine::take_activity`] if it is wanted.
+    pub fn find_sites(&mut self, notes_activity: bool) {
+        self.hardware.sites = Some(CallSites::new(self.data_dir(), notes_activity));
     }
 
     /// The site of the call that has made this operation of the disk, in the latest `run`.
@@ -415,9 +415,11 @@ impl Machine {
         (number == operation).then_some(site)
     }
 
-    /// The [`Site::requester`] of the sync in the latest `run`.
-    pub fn sync_requester(&self) -> Option<u64> {
-        self.hardware.sites.as_ref()?.sync_requester
+    /// The syncs, and the transfers over TCP, since this was last called.
+    pub fn take_activity(&mut self) -> Vec<Activity> {
+        let sites = self.hardware.sites.as_mut();
+        let activity = sites.and_then(|sites| sites.activity.as_mut());
+        activity.map(mem::take).unwrap_or_default()
     }
 
     /// The frames of each [`Site::own`].

@@ -32,7 +32,7 @@ async fn serve_on_tokio(node: Node) -> io::Result<()> {
                 other.flush().await?;
             }
             let reply = format!("{entries}\n");
-            lines.get_mut().write_all(reply.as_bytes()).await?;
+            lines.get_mut().write_all(reply.as_bytes()).await?; // the reply
         }
     }
 }
@@ -75,11 +75,12 @@ fn a_lost_write_of_tokio_has_the_line_that_asked_for_it() {
         place_of("the entry")
     );
     assert_has(violation, &["FAIL elements-kept", &line]);
-    let sync = format!(
-        "{} in serve_on_tokio syncs it only later",
-        place_of("the sync")
+    let reply = format!(
+        "{} in serve_on_tokio, before the sync at",
+        place_of("the reply")
     );
-    assert_has(violation, &[&sync]);
+    let sync = format!("{} in serve_on_tokio of the write at", place_of("the sync"));
+    assert_has(violation, &["n1 replied at", &reply, &sync]);
     let report = fs::read_to_string(violation.report().unwrap()).unwrap();
     assert_has(&report, &["An acknowledged write is gone"]);
 }

@@ -7,7 +7,7 @@ use std::ops::Range;
 use afterimage_disk::diagnostic::safe_line;
 use afterimage_disk::disk::{CrashReport, SyncTarget};
 use afterimage_disk::explain::user_frame;
-use afterimage_disk::recording::Frame;
+use afterimage_disk::recording::{Origin, UNKNOWN_CALLER};
 use afterimage_sim::execute::Runner;
 use afterimage_sim::explain::Fate;
 use afterimage_sim::plan::Plan;
@@ -16,6 +16,7 @@ use afterimage_sim::run::RunOptions;
 use afterimage_sim::verdict::Verdict;
 use afterimage_sim::walkthrough::{Story, Tone};
 
+use super::replies::reply_line;
 use super::whole_trace::WholeTrace;
 use crate::model::{CallPlace, UnsyncedCall};
 
@@ -68,10 +69,15 @@ pub(super) fn blame(
         )
     };
     // If only a partial loss does harm, the mistake may be in the recovery.
-    let suspects = suspects(trace, &cuts).into_iter().filter(|_| !is_torn);
+    let lost = lost_calls(trace, &cuts);
+    let suspects = suspects(&lost).into_iter().filter(|_| !is_torn);
     let culprit = suspects.take(SUSPECTS_MAX).find(lacks_sync);
     let cause = match culprit {
-        Some((call, frame)) => missing_sync(call, frame),
+        Some((call, place)) => {
+            let alike = lost.iter().copied().filter(|it| it.place == call.place);
+            // The programs choose the names of their files and functions.
+            safe_line(&(missing_sync(call, place) + &order_of_calls(trace, alike, place)))
+        }
         None if !passes(runner, plan, keeps_all, 1..timings) => return Vec::new(),
         None if is_torn => {
             cuts.retain(|(_, cut)| cut.kept > 0);
@@ -88,7 +94,7 @@ pub(super) fn blame(
         note.tone = Tone::Mistake;
     }
     story.reason = format!("{cause} {}", story.reason).trim_end().to_owned();
-    culprit.map_or(Vec::new(), |(call, frame)| stack_lines(call, frame))
+    culprit.map_or(Vec::new(), |(call, place)| stack_lines(call, place))
 }
 
 /// Any change can shift the timing so that a run misses a bug, so a proof needs several timings.
@@ -103,12 +109,8 @@ fn passes(runner: &Runner, plan: &Plan, options: RunOptions, mut timings: Range<
     })
 }
 
-/// The calls whose effect one of these cuts has lost, each with its place in the program. Each place
-/// comes once, and the latest comes first.
-fn suspects<'a>(
-    trace: &'a WholeTrace,
-    cuts: &[(usize, &CrashReport)],
-) -> Vec<(&'a UnsyncedCall, &'a Frame)> {
+/// The calls whose effect one of these cuts has lost. The latest comes first.
+fn lost_calls<'a>(trace: &'a WholeTrace, cuts: &[(usize, &CrashReport)]) -> Vec<&'a UnsyncedCall> {
     let is_lost = |call: &&UnsyncedCall| {
         cuts.iter().any(|(at, _)| {
             (trace.events[*at].record.node, trace.moment(*at).0) == (Some(call.node), call.cut_us)
@@ -116,33 +118,65 @@ fn suspects<'a>(
         })
     };
     let mut calls = Vec::from_iter(trace.programs.unsynced.iter().filter(is_lost));
-    calls.sort_by_key(|call| Reverse(call.time_us));
-    let mut places = BTreeSet::new();
-    calls.retain(|call| places.insert(&call.place));
-    let with_place = |call: &'a UnsyncedCall| Some((call, user_frame(&call.stack)?));
-    calls.into_iter().filter_map(with_place).collect()
+    calls.sort_by_key(|call| Reverse(call.times_us.last().copied()));
+    calls
 }
 
-/// The programs choose the names of their files and functions, so those are made safe.
-fn missing_sync(call: &UnsyncedCall, frame: &Frame) -> String {
+/// The first call of each place in the program, with the name of that place.
+fn suspects<'a>(lost: &[&'a UnsyncedCall]) -> Vec<(&'a UnsyncedCall, &'a str)> {
+    let mut places = BTreeSet::new();
+    let calls = lost.iter().filter(|call| places.insert(&call.place));
+    let named = calls.filter_map(|call| {
+        let frame = user_frame(&call.stack).map(|frame| &*frame.place);
+        Some((*call, Origin(&call.stack).place().or(frame)?))
+    });
+    named.collect()
+}
+
+fn missing_sync(call: &UnsyncedCall, place: &str) -> String {
     let target = match SyncTarget::of(&call.op) {
         Some(SyncTarget::Dir(_)) => "directory",
         _ => "file",
     };
-    let later = (call.later_sync.as_ref()).map_or(String::new(), |sync| {
-        format!(" As it is, `{}` syncs it only later.", sync.place)
-    });
-    safe_line(&format!(
-        "Unsynced writes were lost: the plan passes if the {target} is synced after each {} that `{}` makes with this stack.{later}",
-        call.op.kind, frame.place
-    ))
+    let caller = match place {
+        UNKNOWN_CALLER => place.to_owned(),
+        _ => format!("`{place}`"),
+    };
+    format!(
+        "Unsynced writes were lost: the plan passes if the {target} is synced after each {} that {caller} makes with this stack.",
+        call.op.kind
+    )
 }
 
-fn stack_lines(call: &UnsyncedCall, frame: &Frame) -> Vec<String> {
-    let (place, op) = (&frame.place, &call.op);
-    let first = format!("  --> {place}: the {} of {}", op.kind, op.path);
-    let callers = call.stack.iter().skip_while(|it| *it != frame).skip(1);
-    let callers = callers.filter(|it| frame.library || !it.library);
+/// What the trace shows of a reply and of a sync after these calls, which are all of one place.
+fn order_of_calls<'a>(
+    trace: &WholeTrace,
+    mut calls: impl Iterator<Item = &'a UnsyncedCall> + Clone,
+    place: &str,
+) -> String {
+    // The calls of an unknown caller may come from several lines, each with a sync of its own.
+    if place == UNKNOWN_CALLER {
+        return String::new();
+    }
+    let replied = (calls.clone()).find_map(|call| Some((call, reply_line(trace, call)?)));
+    let Some((call, reply)) = replied else {
+        let sync = calls.find_map(|call| call.later_sync.as_ref());
+        return sync.map_or(String::new(), |sync| {
+            format!(" As it is, `{sync}` syncs it only later.")
+        });
+    };
+    let sync = (call.later_sync.as_ref()).map_or("any sync".to_owned(), |sync| {
+        format!("the sync at `{sync}`")
+    });
+    let (node, kind) = (call.node, call.op.kind);
+    format!(" n{node} replied at `{reply}`, before {sync} of the {kind} at `{place}`.")
+}
+
+fn stack_lines(call: &UnsyncedCall, place: &str) -> Vec<String> {
+    let first = format!("  --> {place}: the {} of {}", call.op.kind, call.op.path);
+    let mut outer = call.stack.iter().skip_while(|it| it.place != place);
+    let is_in_library = outer.next().is_some_and(|frame| frame.library);
+    let callers = outer.filter(|it| is_in_library || !it.library);
     let callers = callers.map(|it| format!("      from {}", it.place));
     let lines = [first].into_iter().chain(callers.take(CALLERS_MAX));
     lines.map(|line| safe_line(&line)).collect()

@@ -3,6 +3,7 @@
 mod account;
 mod document;
 mod lost_writes;
+mod replies;
 mod settings;
 mod story;
 mod telling_time;

@@ -33,5 +33,5 @@ pub(crate) use self::settings::{REGISTRY, image_key};
 pub(crate) use self::text::excerpt;
 pub use self::text::millis;
 pub(crate) use self::trace::{
-    CallPlace, Conflict, LineKind, LogFocus, ProgramLine, ProgramTrace, UnsyncedCall,
+    CallPlace, Conflict, LineKind, LogFocus, ProgramLine, ProgramTrace, SendCall, UnsyncedCall,
 };

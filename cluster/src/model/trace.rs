@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 
 use afterimage_disk::disk::{OpRecord, VERB};
 use afterimage_disk::recording::Frame;
@@ -107,14 +108,26 @@ pub struct CallPlace {
 #[derive(Debug, Clone)]
 pub(crate) struct UnsyncedCall {
     pub node: NodeId,
-    pub time_us: u64,
+    /// The times of all such operations, in order.
+    pub times_us: Vec<u64>,
     pub cut_us: u64,
     pub op: OpRecord,
     pub place: CallPlace,
     /// The innermost frame comes first. For the work of a pool, it is the stack that has asked for it.
     pub stack: Vec<Frame>,
-    /// The line that has synced other operations of this place. It is known only for the work of a pool.
-    pub later_sync: Option<Frame>,
+    /// The line of a sync that has begun after this operation, or after another of this place.
+    pub later_sync: Option<String>,
+}
+
+/// A call with which a node has sent data over TCP.
+#[derive(Debug, Clone)]
+pub(crate) struct SendCall {
+    pub node: NodeId,
+    pub to: GuestRole,
+    pub time_us: u64,
+    /// When the node last read from this connection, unless it has sent on it since.
+    pub asked_us: Option<u64>,
+    pub line: Option<Arc<str>>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -130,6 +143,8 @@ pub(crate) struct ProgramTrace {
     pub focus: Option<LogFocus>,
     /// Empty unless the run has failed.
     pub unsynced: Vec<UnsyncedCall>,
+    /// Those of the nodes that have unsynced calls.
+    pub sends: Vec<SendCall>,
     /// The paths outside a node's volumes that a power cut has changed, by the node and the time.
     pub lost_outside: BTreeMap<(NodeId, u64), String>,
 }

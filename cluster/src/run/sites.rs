@@ -3,29 +3,43 @@
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::sync::Arc;
 
 use afterimage_disk::disk::{OpKind, OpOutcome, OpRecord, SyncTarget};
-use afterimage_disk::recording::Frame;
-use afterimage_guest::{Machine, Site};
+use afterimage_disk::recording::{Frame, Origin};
+use afterimage_guest::{Activity, Machine, ObjectId, Site};
 use afterimage_host::NodeId;
 
 use super::guest::GuestState;
 use super::guests::Guests;
 use super::surroundings::{ProgramWorld, hardware};
-use crate::model::{CallPlace, UnsyncedCall};
+use crate::model::{CallPlace, ProgramTrace, SendCall, UnsyncedCall};
 
-/// The time and the latest operation of each site.
-type LatestBySite = BTreeMap<Site, (u64, OpRecord)>;
+/// The times of the operations of each site, and the latest operation.
+type UnsyncedBySite = BTreeMap<Site, (Vec<u64>, OpRecord)>;
 type Stacks = BTreeMap<u64, Vec<Frame>>;
+
+/// A [`SendCall`] before its stack is named.
+struct RawSend {
+    node: NodeId,
+    to: Ipv4Addr,
+    time_us: u64,
+    asked_us: Option<u64>,
+    stack: Option<u64>,
+}
 
 #[derive(Default)]
 pub(super) struct Sites {
     /// A sync follows each operation of this place.
     synced: Option<CallPlace>,
     /// What each target has got since its last sync. A long run can leave very many targets unsynced.
-    pending: BTreeMap<(NodeId, SyncTarget), LatestBySite>,
-    /// For the sites of a pool: who has asked for the latest sync that has covered one of their operations.
-    later_syncs: BTreeMap<Site, u64>,
+    pending: BTreeMap<(NodeId, SyncTarget), UnsyncedBySite>,
+    /// For each site, the latest sync that has begun after one of its operations.
+    later_syncs: BTreeMap<Site, Site>,
+    /// When a node last read from each connection on which it has not sent since.
+    unanswered: BTreeMap<(NodeId, ObjectId), u64>,
+    sends: Vec<RawSend>,
     /// Without their stacks, so each has all operations of its thread's stack as its place.
     at_cuts: Vec<(Site, UnsyncedCall)>,
 }
@@ -35,7 +49,7 @@ impl Sites {
     pub fn new(synced: Option<CallPlace>, is_explained: bool, guests: &mut Guests) -> Self {
         if synced.is_some() || is_explained {
             for node in guests.iter_mut().filter(|guest| guest.role.is_node()) {
-                node.machine.find_sites();
+                node.machine.find_sites(is_explained);
             }
         }
         Sites {
@@ -45,11 +59,15 @@ impl Sites {
     }
 
     /// `ops` are those of the node's latest turn.
-    pub fn follow_turn(&mut self, world: &ProgramWorld, node: &GuestState, ops: &[OpRecord]) {
+    pub fn follow_turn(&mut self, world: &ProgramWorld, node: &mut GuestState, ops: &[OpRecord]) {
+        // A turn ends with its first use of the disk, so these come first.
+        for activity in node.machine.take_activity() {
+            self.follow_activity(node.id, world.now_us, activity);
+        }
         let is_change = |op: &&OpRecord| op.outcome == OpOutcome::Ok && op.kind.mutates();
         for op in ops.iter().filter(is_change) {
             let site = node.machine.site_of(op.n);
-            self.follow(node, world.now_us, op, site);
+            self.follow(node.id, world.now_us, op, site);
             if let (Some(site), Some(synced)) = (site, &self.synced)
                 && is_at(site, synced)
                 && let Some(target) = SyncTarget::of(op)
@@ -59,20 +77,35 @@ impl Sites {
         }
     }
 
-    fn follow(&mut self, guest: &GuestState, now_us: u64, op: &OpRecord, site: Option<Site>) {
-        let node = guest.id;
+    fn follow_activity(&mut self, node: NodeId, now_us: u64, activity: Activity) {
+        match activity {
+            Activity::Sync { target, site } => {
+                let covered = self.pending.get(&(node, target)).into_iter().flatten();
+                (self.later_syncs).extend(covered.map(|(written, _)| (*written, site)));
+            }
+            Activity::Receive { socket } => _ = self.unanswered.insert((node, socket), now_us),
+            Activity::Send { socket, to, stack } => self.sends.push(RawSend {
+                node,
+                to,
+                time_us: now_us,
+                asked_us: self.unanswered.remove(&(node, socket)),
+                stack,
+            }),
+        }
+    }
+
+    fn follow(&mut self, node: NodeId, now_us: u64, op: &OpRecord, site: Option<Site>) {
         let (pending, target) = (&mut self.pending, SyncTarget::of(op));
         match (op.kind, target, site) {
             (OpKind::SyncAll, ..) => pending.retain(|(id, ..), _| *id != node),
             (OpKind::Sync | OpKind::SyncDir, Some(synced), _) => {
-                let covered = pending.remove(&(node, synced)).unwrap_or_default();
-                if let Some(requester) = guest.machine.sync_requester() {
-                    (self.later_syncs).extend(covered.into_keys().map(|site| (site, requester)));
-                }
+                _ = pending.remove(&(node, synced))
             }
             (_, Some(target), Some(site)) => {
-                let latest = pending.entry((node, target)).or_default();
-                latest.insert(site, (now_us, op.clone()));
+                let by_site = pending.entry((node, target)).or_default();
+                let (times_us, latest) = by_site.entry(site).or_insert((Vec::new(), op.clone()));
+                times_us.push(now_us);
+                latest.clone_from(op);
             }
             _ => {}
         }
@@ -80,10 +113,10 @@ impl Sites {
 
     pub fn cut_power(&mut self, node: NodeId, cut_us: u64) {
         let lost = self.pending.extract_if(.., |(id, ..), _| *id == node);
-        for (site, (time_us, op)) in lost.flat_map(|(_, latest)| latest) {
+        for (site, (times_us, op)) in lost.flat_map(|(_, by_site)| by_site) {
             let call = UnsyncedCall {
                 node,
-                time_us,
+                times_us,
                 cut_us,
                 op,
                 place: CallPlace {
@@ -97,28 +130,52 @@ impl Sites {
         }
     }
 
-    pub fn into_named(self, guests: &Guests) -> Vec<UnsyncedCall> {
+    /// Adds the unsynced calls and the sends to the trace, with their lines.
+    pub fn add_named(self, guests: &Guests, trace: &mut ProgramTrace) {
         let nodes = BTreeSet::from_iter(self.at_cuts.iter().map(|(_, call)| call.node));
         let machines = || nodes.iter().map(|node| &guests[*node].machine);
         let stacks = Stacks::from_iter(machines().flat_map(Machine::stacks));
         let requests =
             LazyCell::new(|| Stacks::from_iter(machines().flat_map(Machine::requester_stacks)));
-        let named = self.at_cuts.into_iter().map(|(site, mut call)| {
+        let request_of = |site: Site| {
+            let is_of_pool = Origin(stacks.get(&site.own)?).own_line().is_none();
+            let requester = site.requester.filter(|_| is_of_pool)?;
+            let request = requests.get(&requester)?;
+            Some((request, Origin(request).requesting_line()?))
+        };
+        let line_of = |site: &Site| {
+            let own = Origin(stacks.get(&site.own)?).own_line();
+            own.or_else(|| Some(request_of(*site)?.1))
+        };
+        for (site, mut call) in self.at_cuts {
             call.stack = stacks.get(&site.own).cloned().unwrap_or_default();
-            if own_line(&call.stack).is_none()
-                && let Some(request) = site.requester.and_then(|hash| requests.get(&hash))
-                && let Some(line) = requesting_line(request)
-            {
-                let others = (requests.iter()).filter(|(_, it)| requesting_line(it) != Some(line));
+            if let Some((request, line)) = request_of(site) {
+                let others = requests.iter();
+                let others = others.filter(|(_, it)| Origin(it).requesting_line() != Some(line));
                 call.place.other_requesters = Some(others.map(|(hash, _)| *hash).collect());
                 call.stack.clone_from(request);
-                let syncs = self.later_syncs.iter();
-                call.later_sync = (syncs.filter(|(other, _)| is_at(**other, &call.place)))
-                    .find_map(|(_, sync)| requesting_line(requests.get(sync)?).cloned());
             }
-            call
-        });
-        named.collect()
+            // A function that writes can have several callers, each with a sync of its own.
+            let others = self.later_syncs.iter();
+            let others = others.filter(|(other, _)| is_at(**other, &call.place));
+            let mut syncs = (self.later_syncs.get(&site).into_iter()).chain(others.map(|it| it.1));
+            call.later_sync = syncs.find_map(line_of).map(str::to_owned);
+            trace.unsynced.push(call);
+        }
+
+        let lines = stacks.iter();
+        let lines = lines.filter_map(|(hash, it)| Some((*hash, Arc::from(Origin(it).own_line()?))));
+        let lines: BTreeMap<u64, Arc<str>> = lines.collect();
+        let sends = self.sends.iter().filter(|send| nodes.contains(&send.node));
+        trace.sends.extend(sends.filter_map(|send| {
+            Some(SendCall {
+                node: send.node,
+                to: guests.at_address(send.to)?.role,
+                time_us: send.time_us,
+                asked_us: send.asked_us,
+                line: send.stack.and_then(|hash| lines.get(&hash)).cloned(),
+            })
+        }));
     }
 }
 
@@ -126,18 +183,4 @@ fn is_at(site: Site, place: &CallPlace) -> bool {
     let is_of_line =
         |others: &BTreeSet<u64>| site.requester.is_some_and(|it| !others.contains(&it));
     site.own == place.own && place.other_requesters.as_ref().is_none_or(is_of_line)
-}
-
-/// The innermost frame of the program itself, if it has a source line.
-fn own_line(stack: &[Frame]) -> Option<&Frame> {
-    let own = stack.iter().find(|frame| !frame.library);
-    own.filter(|frame| frame.place.contains(':'))
-}
-
-/// The program's line, if it gives work to tokio's pool. A frame without a line begins with its function.
-fn requesting_line(stack: &[Frame]) -> Option<&Frame> {
-    const SPAWNERS: [&str; 3] = ["spawn_task", "spawn_blocking", "spawn_mandatory_blocking"];
-    let called = stack.iter().take_while(|frame| frame.library);
-    let mut words = called.flat_map(|frame| frame.place.split(' '));
-    own_line(stack).filter(|_| words.any(|word| SPAWNERS.contains(&word)))
 }

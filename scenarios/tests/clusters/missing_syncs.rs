@@ -46,6 +46,27 @@ fn a_later_write_that_nothing_needs_is_not_blamed() {
 }
 
 #[test]
+fn a_late_sync_is_told_from_a_missing_one() {
+    let shell = require!(toy());
+    shell.put_cluster(&cluster_file("set", 1, "late-sync"), CUT);
+    for is_missing in [false, true] {
+        let removal = ("!usleep(10000) && !fsync(log)", "1");
+        let source = rebuild(&shell, is_missing.then_some(removal).as_slice());
+        let sync = if is_missing {
+            "any sync".to_owned()
+        } else {
+            format!("the sync at {} serve", place(&source, "cannot sync"))
+        };
+        let order = format!(
+            "n1 replied at {} serve, before {sync} of the write at {} serve.",
+            place(&source, r#""done\n""#),
+            place(&source, APPEND)
+        );
+        shell.prints(super::REPLAY, 1, &[&order]);
+    }
+}
+
+#[test]
 fn a_rename_needs_the_sync_of_its_directory() {
     let shell = require!(toy());
     let source = rebuild(&shell, &[(r#"&& !fsync(open("/data", O_RDONLY))"#, "")]);

@@ -1,5 +1,8 @@
 //! Tells `call_sites` what the threads do, in the runs that look for sites.
 
+use afterimage_disk::disk::SyncTarget;
+use afterimage_syscalls::Call;
+
 use super::{Kernel, Thread};
 use crate::call_sites::Caller;
 
@@ -20,9 +23,52 @@ impl Kernel<'_> {
     pub(super) fn note_site(&mut self, is_sync: bool) {
         let caller = self.thread().caller();
         match &mut self.hardware.sites {
-            Some(sites) if is_sync => sites.note_sync(caller),
+            Some(sites) if is_sync => _ = sites.pool.work(caller.id),
             Some(sites) => sites.note(caller, self.system.data.disk.next_op_number()),
             None => {}
+        }
+    }
+
+    pub(super) fn notes_activity(&self) -> bool {
+        (self.hardware.sites.as_ref()).is_some_and(|sites| sites.activity.is_some())
+    }
+
+    /// The current thread begins or ends a sync.
+    pub(super) fn note_sync(&mut self, target: SyncTarget) {
+        let caller = self.thread().caller();
+        if let Some(sites) = &mut self.hardware.sites {
+            sites.note_sync(caller, target);
+        }
+    }
+
+    /// This call of the current thread may have moved data through one of the objects.
+    pub(super) fn note_transfer(&mut self, call: Call) {
+        if !self.notes_activity() {
+            return;
+        }
+        let caller = self.thread().caller();
+        let descriptor = call.args[0] as libc::c_int;
+        if let Some(socket) = self.process().objects.get(&descriptor).copied()
+            && let Some(peer) = self.hardware.objects.tcp_peer(socket)
+            && let Some(sites) = &mut self.hardware.sites
+        {
+            match call.number {
+                libc::SYS_read
+                | libc::SYS_readv
+                | libc::SYS_preadv2
+                | libc::SYS_recvfrom
+                | libc::SYS_recvmsg => {
+                    sites.note_receive(socket);
+                }
+                libc::SYS_write
+                | libc::SYS_writev
+                | libc::SYS_pwritev2
+                | libc::SYS_sendto
+                | libc::SYS_sendmsg => {
+                    sites.note_send(caller, socket, peer);
+                }
+                _ => {}
+            }
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::mem;
+use std::net::Ipv4Addr;
 
 use afterimage_syscalls::Call;
 use rustix::io::{Errno, Result};
@@ -307,6 +308,14 @@ impl Objects {
         match self.all.get_mut(&id).map(|it| &mut it.kind) {
             Some(Kind::Socket(socket)) => Ok(socket),
             _ => Err(Errno::NOTSOCK),
+        }
+    }
+
+    /// The other machine of a TCP connection.
+    pub fn tcp_peer(&self, id: ObjectId) -> Option<Ipv4Addr> {
+        match &self.socket_ref(id)?.link {
+            Link::Tcp(connection) => Some(*connection.remote.address.ip()),
+            _ => None,
         }
     }
 

@@ -121,7 +121,8 @@ impl ProgramRun {
     pub(super) fn take_turn(&mut self, id: NodeId, turn: Turn) {
         let ran = self.guests[id].take_turn(&self.world, turn);
         let ops = self.take_file_operations(id);
-        self.sites.follow_turn(&self.world, &self.guests[id], &ops);
+        self.sites
+            .follow_turn(&self.world, &mut self.guests[id], &ops);
         let has_lost_power = !ops.is_empty() && self.world.machine(id).disk.crash_fired();
         if let Some(late) = stalls::take_late_thread(&self.world, &mut self.guests[id]) {
             self.record_fault(id, late.kind, late.step_index, late.note);

@@ -97,7 +97,7 @@ impl ProgramRun {
         let violation = first.map(|it| it.found.clone());
         if let Some(first) = first.filter(|_| self.world.recorder.has_walkthrough()) {
             point_at(&mut self.trace, first, conflict);
-            self.trace.unsynced = self.sites.into_named(&self.guests);
+            self.sites.add_named(&self.guests, &mut self.trace);
         }
         (facts.trace, facts.findings) = (self.trace, findings);
         let mut outcome =

@@ -142,7 +142,11 @@ impl Kernel<'_> {
             owner: self.system.processes[&thread.process].identity.effective(),
             progress: &mut thread.progress,
         };
-        Some(match self.hardware.objects.call(call, &mut context)? {
+        let reply = self.hardware.objects.call(call, &mut context)?;
+        if let Ok(Reply::Done(1..)) = reply {
+            self.note_transfer(call);
+        }
+        Some(match reply {
             Err(errno) => Err(errno.into()),
             Ok(Reply::Done(result)) => Ok(State::Returns(result)),
             Ok(Reply::Blocks {

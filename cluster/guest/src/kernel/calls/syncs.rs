@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::{fs, io};
 
-use afterimage_disk::disk::OpenFile;
+use afterimage_disk::disk::{OpenFile, SyncTarget};
 use afterimage_disk::fs::{File, Fs, SyncMode};
 use afterimage_syscalls::Call;
 use libc::*;
@@ -70,7 +70,13 @@ impl Kernel<'_> {
         if opened.file.is_none() && !is_on_disk {
             return self.sync_outside(&opened, mode).and(SUCCESS);
         }
-        if !self.is_sync_due()? {
+        let is_due = self.is_sync_due()?;
+        if self.notes_activity()
+            && let Some(target) = self.sync_target(&opened)
+        {
+            self.note_sync(target);
+        }
+        if !is_due {
             return Ok(State::Called);
         }
         if let Some(file) = &opened.file {
@@ -80,6 +86,19 @@ impl Kernel<'_> {
             self.disk_result(self.system.data.process.sync_dir(&dir))?;
         }
         SUCCESS
+    }
+
+    /// The sync itself reports any error.
+    fn sync_target(&self, opened: &Opened) -> Option<SyncTarget> {
+        if let Some(file) = &opened.file {
+            return Some(SyncTarget::File(file.id()));
+        }
+        let path = fs::read_link(opened.path()).ok()?;
+        let dir = self.system.sandbox.on_disk(&path).ok()?;
+        let name = dir
+            .to_str()
+            .map(|dir| if dir.is_empty() { "." } else { dir });
+        Some(SyncTarget::Dir(name?.to_owned()))
     }
 
     /// `sync` and `syncfs`.
