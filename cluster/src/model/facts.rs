@@ -42,6 +42,8 @@ pub struct ProgramFacts {
     pub refused_calls: BTreeSet<String>,
     /// The directories of their images in which nodes have left files. Only power cuts reach those.
     pub written_outside: BTreeSet<String>,
+    /// The path of a directory entry that the program had not synced, but that the profile has saved from a power cut.
+    pub kept_by_profile: Option<String>,
     pub gaps: RunGaps,
     /// The successful operations, by the name of the node that answered them.
     pub served: BTreeMap<String, u64>,

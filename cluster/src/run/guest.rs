@@ -16,6 +16,7 @@ use super::limits::CallBudget;
 use super::log::LogTail;
 use super::stalls::Stall;
 use super::surroundings::{Hardware, ProgramWorld, find_hardware};
+use super::unsynced_entries::UnsyncedEntries;
 use crate::check::own_work::OwnWork;
 use crate::model::{GuestRole, NodeTimes, Start};
 
@@ -73,6 +74,7 @@ pub(super) struct GuestState {
     pub is_server: bool,
     pub excuses: Excuses,
     pub syncs: Syncs,
+    pub unsynced_entries: UnsyncedEntries,
     disk_draws: u64,
     /// The skew of the wall clock with which it ran last.
     clock_ahead_ms: i64,
@@ -104,6 +106,7 @@ impl GuestState {
             is_server: false,
             excuses: Excuses::default(),
             syncs: Syncs::default(),
+            unsynced_entries: UnsyncedEntries::default(),
             disk_draws: 0,
             clock_ahead_ms: 0,
             stall: None,
@@ -227,6 +230,7 @@ impl GuestState {
         }
         self.excuses.follow(op.outcome);
         self.syncs.follow(op, history_lines);
+        self.unsynced_entries.follow(op, now_us);
     }
 
     /// A machine takes packets also while its program is paused or dead.

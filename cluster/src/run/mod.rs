@@ -49,6 +49,7 @@ mod stalls;
 mod startup;
 mod surroundings;
 mod test_commands;
+mod unsynced_entries;
 mod volumes;
 mod workload;
 

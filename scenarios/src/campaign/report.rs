@@ -6,6 +6,7 @@ use std::fmt;
 
 use afterimage_cluster::{GapClass, Gaps, ProgramOutcome};
 use afterimage_disk::diagnostic::safe_line;
+use afterimage_disk::disk::Profile;
 use afterimage_disk::numbers::{grouped, plural};
 use afterimage_disk::shard::Shard;
 use afterimage_sim::plan::FAULT_NAMES;
@@ -146,6 +147,9 @@ pub struct ProgramTotals {
     /// The directories of their images in which nodes have left files.
     #[serde(default, skip_serializing_if = "Counts::is_empty")]
     pub written_outside: Counts,
+    /// The runs that have passed although a directory was not synced, by the path of an entry that the profile has kept.
+    #[serde(default, skip_serializing_if = "Counts::is_empty")]
+    pub kept_by_profile: Counts,
     /// The runs that have left each of `gaps` open, by its text.
     pub warnings: Counts,
     #[serde(default, skip_serializing_if = "Gaps::is_empty")]
@@ -181,6 +185,10 @@ impl ProgramTotals {
             written_outside: (facts.written_outside.iter())
                 .map(|it| (it.clone().into(), 1))
                 .collect(),
+            kept_by_profile: (facts.kept_by_profile.iter())
+                .filter(|_| run.report.verdict == Verdict::Pass)
+                .map(|it| (it.clone().into(), 1))
+                .collect(),
             warnings: gaps.open().map(|gap| (gap.text.into(), 1)).collect(),
             gaps,
             excused: Excused::of_run(run),
@@ -199,6 +207,7 @@ impl ProgramTotals {
         add_counts(&mut self.untested, other.untested);
         add_counts(&mut self.refused_calls, other.refused_calls);
         add_counts(&mut self.written_outside, other.written_outside);
+        add_counts(&mut self.kept_by_profile, other.kept_by_profile);
         add_counts(&mut self.warnings, other.warnings);
         self.gaps.add(other.gaps);
         self.excused.add(other.excused);
@@ -262,6 +271,15 @@ impl Totals {
             |name, what: &str, runs| rows.push((name, format!("{what} ({})", plural(runs, "run"))));
         if programs.without_effect > 0 {
             add("vacuous", "no fault had an effect", programs.without_effect);
+        }
+        let kept = &programs.kept_by_profile;
+        if let Some((commonest, _)) = kept.iter().max_by_key(|(_, runs)| **runs) {
+            let text = format!(
+                "only the profile kept `{commonest}` in a power cut, because its directory was not synced; \
+                 `--profile {}` tests the loss of such entries",
+                Profile::POSIX_WORST
+            );
+            add("profile", &text, kept.values().sum());
         }
         for (what, runs) in &programs.refused_calls {
             add("refused", what, *runs);

@@ -67,6 +67,25 @@ fn a_late_sync_is_told_from_a_missing_one() {
 }
 
 #[test]
+fn a_pass_names_the_profile_that_tests_an_unsynced_directory() {
+    let shell = require!(toy());
+    let file = format!("faults = ['power-cut']\n{}", cluster_file("set", 1, ""));
+    shell.put("toy.toml", &file);
+    let campaign = "cluster toy.toml --seeds 2";
+    let text = shell.prints(campaign, 0, &[]);
+    assert!(!text.contains("posix-worst"), "{text}");
+
+    rebuild(&shell, &[(r#"&& !fsync(open("/data", O_RDONLY))"#, "")]);
+    let row = [
+        "profile only the profile kept `log`",
+        "`--profile posix-worst`",
+    ];
+    shell.prints(&format!("{campaign} --deny-warnings"), 0, &row);
+    let harsher = format!("{campaign} --profile posix-worst --no-shrink");
+    shell.prints(&harsher, 1, &["The final read lacks"]);
+}
+
+#[test]
 fn a_rename_needs_the_sync_of_its_directory() {
     let shell = require!(toy());
     let source = rebuild(&shell, &[(r#"&& !fsync(open("/data", O_RDONLY))"#, "")]);

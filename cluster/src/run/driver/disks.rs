@@ -49,6 +49,7 @@ impl ProgramRun {
         self.stop_if_running(node);
         self.world.machine(node).disk.power_cut(&Fates::KeepAll);
         self.guests[node].syncs.cut_power();
+        self.guests[node].unsynced_entries.clear();
     }
 
     /// The faults that were armed on the old disk go with it.
@@ -58,6 +59,7 @@ impl ProgramRun {
         (machine.disk, machine.armed_crash) = (disk, None);
         machine.full_steps.clear();
         self.guests[node].syncs.cut_power();
+        self.guests[node].unsynced_entries.clear();
         let profile = self.world.plan.disk.profile;
         self.guests[node].machine.renew_container(profile);
         self.fill_new_disk(node);
@@ -89,6 +91,7 @@ impl ProgramRun {
         for node in self.world.ids() {
             self.take_turn(node, Turn::FlushMaps);
             self.world.machine(node).disk.sync_all();
+            self.guests[node].unsynced_entries.clear();
             self.guests[node].machine.container_disk().sync_all();
         }
     }

@@ -19,7 +19,7 @@ mod steps;
 
 use std::sync::Arc;
 
-use afterimage_disk::disk::{FateRow, Fates, Keep};
+use afterimage_disk::disk::{FateRow, Fates, Keep, Profile};
 use afterimage_host::NodeId;
 use afterimage_sim::execute::world::{
     self, Duty, Link, Members, SimNet, Stop, Traits, Woken, World,
@@ -101,6 +101,7 @@ pub(super) struct ProgramRun {
     /// Those of the cluster file, and those that events have opened. The report adds the rest.
     gaps: RunGaps,
     oldest_losses: Vec<OldestLoss>,
+    kept_by_profile: Option<String>,
     sites: Sites,
     /// It stays empty unless a trace is asked for.
     trace: ProgramTrace,
@@ -156,6 +157,7 @@ impl ProgramRun {
             findings: Findings::default(),
             gaps: machines.gaps.clone(),
             oldest_losses: Vec::new(),
+            kept_by_profile: None,
             sites: Sites::new(
                 settings.synced_place.clone(),
                 world.recorder.has_walkthrough(),
@@ -365,6 +367,10 @@ impl Members for ProgramRun {
     fn note_fates(&mut self, node: NodeId, fates: &[FateRow]) {
         let loss = oldest_loss(&self.world, node, fates, self.readiness.ready_us);
         self.oldest_losses.extend(loss);
+        let kept = (self.guests[node].unsynced_entries).cut_power(fates, self.world.now_us);
+        if self.world.plan.disk.profile != Profile::POSIX_WORST {
+            self.kept_by_profile = self.kept_by_profile.take().or(kept);
+        }
     }
 
     fn end_faults(&mut self) {

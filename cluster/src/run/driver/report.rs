@@ -37,6 +37,8 @@ impl ProgramRun {
             files,
             cores,
             oldest_losses: self.oldest_losses,
+            kept_by_profile: (self.kept_by_profile)
+                .map(|path| excerpt(&self.cluster.variables.mask(&path), PATH_CHARS_MAX)),
             wrong_clock: (self.world.machines.iter())
                 .map(|machine| (machine.id, machine.clock_ahead_ms))
                 .filter(|(_, ahead_ms)| *ahead_ms != 0 && self.world.is_healed())
