@@ -8,6 +8,8 @@ mod campaign;
 mod explore;
 #[cfg(not(madsim))]
 mod omni;
+#[cfg(not(madsim))]
+mod turmoil_blocking;
 #[cfg(madsim)]
 mod under_madsim;
 #[cfg(not(madsim))]

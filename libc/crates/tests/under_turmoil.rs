@@ -172,3 +172,68 @@ fn a_test_is_vacuous_unless_a_disk_is_read_after_a_crash() {
     }
     test(true, true);
 }
+
+/// The message with which this test panics.
+fn refusal(test: impl FnOnce() + Send) -> String {
+    let panic = std::thread::scope(|scope| scope.spawn(test).join());
+    *panic.unwrap_err().downcast::<String>().unwrap()
+}
+
+/// Lets a host make this change, and ignore its error.
+fn change_in_host(has_disk: bool, change: impl Fn()) {
+    let mut sim = turmoil::Builder::new().build();
+    let software = || {
+        change();
+        std::future::pending()
+    };
+    if has_disk {
+        sim.host("a", HostDisk::new(1).host(software));
+    } else {
+        sim.host("a", software);
+    }
+    steps(&mut sim).unwrap();
+}
+
+/// Appends a byte through a C stream. glibc writes it without a call that a mount could replace.
+#[allow(unsafe_code)]
+fn append_in_c(file: &std::fs::File) {
+    use std::ffi::{c_char, c_int, c_void};
+    use std::os::fd::IntoRawFd;
+    unsafe extern "C" {
+        fn fdopen(fd: c_int, mode: *const c_char) -> *mut c_void;
+        fn fputc(byte: c_int, stream: *mut c_void) -> c_int;
+        fn fclose(stream: *mut c_void) -> c_int;
+    }
+    // SAFETY: the stream owns its descriptor, and is not used after its close.
+    unsafe {
+        let stream = fdopen(file.try_clone().unwrap().into_raw_fd(), c"a".as_ptr());
+        assert!(!stream.is_null());
+        fputc(b'x'.into(), stream);
+        fclose(stream);
+    }
+}
+
+#[test]
+fn a_host_cannot_change_a_real_file() {
+    let real = tempfile::NamedTempFile::new().unwrap();
+    let (path, new_mount) = (real.path(), || mount("/sim").allow_unfired_faults());
+    let write = || drop(std::fs::write(path, "x"));
+    let append = || append_in_c(real.as_file());
+    let refusals = [
+        refusal(|| {
+            let _mount = new_mount();
+            change_in_host(true, write);
+        }),
+        refusal(|| new_mount().guarded(|| change_in_host(false, write))),
+        refusal(|| new_mount().guarded(|| change_in_host(true, append))),
+        // The refusal outranks the panic that it causes.
+        refusal(|| new_mount().guarded(|| std::fs::write(path, "x").unwrap())),
+    ];
+    for text in refusals {
+        assert!(text.contains(path.to_str().unwrap()), "{text}");
+    }
+    assert_eq!(std::fs::read(path).unwrap(), b"");
+    let mount = new_mount().allow_real(path);
+    mount.guarded(|| change_in_host(true, append));
+    assert_eq!(std::fs::read(path).unwrap(), b"x");
+}

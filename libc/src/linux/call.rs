@@ -177,6 +177,11 @@ impl Call {
         self.number
     }
 
+    #[inline(always)]
+    pub fn is_sync(&self) -> bool {
+        matches!(self.number, SYS_fsync | SYS_fdatasync | SYS_msync)
+    }
+
     /// Whether it can change a file or a directory entry.
     #[inline(always)]
     pub fn writes(&self) -> bool {

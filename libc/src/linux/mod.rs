@@ -28,6 +28,8 @@ pub mod threads;
 mod trap;
 #[cfg(feature = "turmoil")]
 pub mod turmoil;
+#[cfg_attr(not(feature = "turmoil"), path = "turns/absent.rs")]
+mod turns;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

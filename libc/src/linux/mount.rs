@@ -99,7 +99,8 @@ impl Mount {
     }
 
     /// Lets the threads that a node starts use its disk. Each of their calls is held until the node
-    /// waits, but nothing orders two such threads. For `Explore`, prefer `schedule_threads`.
+    /// waits, but nothing orders two such threads, except for tokio's blocking tasks under turmoil. For
+    /// `Explore`, prefer `schedule_threads`.
     pub fn allow_threads(self) -> Self {
         self.0.allows_threads.store(true, Relaxed);
         self

@@ -1,6 +1,7 @@
 //! Which node is calling, and what a new thread inherits.
 
 use std::cell::{Cell, RefCell};
+use std::ffi::c_int;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -8,13 +9,15 @@ use std::time::Duration;
 use afterimage_disk::std_fs::Disk;
 use afterimage_disk::std_fs::raw::{NODE_DISK, try_current};
 
+use super::call::Call;
 use super::escape::Escape;
 use super::mount::{self, MountState};
 use super::task::Task;
 use super::threads;
+use super::turns::{self, Busy};
 
 /// A node that has run for this long beside a held call is taken to poll for that call.
-const POLLING_CPU_TIME: Duration = Duration::from_millis(100);
+pub(super) const POLLING_CPU_TIME: Duration = Duration::from_millis(100);
 
 thread_local! {
     /// For a thread that a node has started: the node's own thread.
@@ -71,8 +74,9 @@ pub(super) fn is_running() -> bool {
     is_worker() || NODE_DISK.get().is_some() || try_current().is_some() || threads::disk().is_some()
 }
 
-/// Fails if this thread may not use the mount's files. Holds a worker until its node waits.
-pub(super) fn admit(mount: &MountState) -> Result<(), Escape> {
+/// Fails if this thread may not use the mount's files. Holds a worker until its node waits. Keep the result
+/// until the call ends. `flags`: those of the call's open file.
+pub(super) fn admit(mount: &MountState, call: &Call, flags: c_int) -> Result<Option<Busy>, Escape> {
     let is_unordered = is_worker() && !mount.allows_threads();
     if !mount.is_active() {
         return Err(Escape::Unmounted);
@@ -81,10 +85,14 @@ pub(super) fn admit(mount: &MountState) -> Result<(), Escape> {
     if (is_unordered || !mount.is_own()) && try_current().is_none() {
         return Err(Escape::Thread);
     }
-    if let Some(node) = NODE.get() {
+    if let Some(node) = NODE.get()
+        && !turns::take(call.is_sync() || flags & libc::O_DSYNC != 0 && call.writes())
+    {
         await_pause(node);
     }
-    Ok(())
+    // The holder of a file lock needs further turns to release it.
+    let may_await_lock = matches!(call.number(), libc::SYS_flock | libc::SYS_fcntl);
+    Ok(Busy::begin().filter(|_| !may_await_lock))
 }
 
 /// Otherwise a sync that comes after its answer would mostly come before the acknowledgement.
@@ -118,6 +126,7 @@ pub(super) struct Inheritance {
     node: Option<Task>,
     disk: Option<Disk>,
     run: Option<Arc<Run>>,
+    starting: Option<Busy>,
 }
 
 impl Inheritance {
@@ -128,6 +137,7 @@ impl Inheritance {
             node: NODE.get().or_else(|| is_running().then(Task::current)),
             disk: mount.allows_threads().then(disk).flatten(),
             run: Run::current(),
+            starting: Busy::begin(),
         })
     }
 
@@ -136,5 +146,8 @@ impl Inheritance {
         NODE.set(self.node);
         INHERITED.set(self.disk);
         RUN.set(self.run);
+        if let Some(starting) = self.starting {
+            starting.join();
+        }
     }
 }

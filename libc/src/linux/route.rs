@@ -93,12 +93,13 @@ fn on_descriptor(call: &Call, fd: c_int) -> isize {
             // Any thread may drop a file, and std checks the descriptor first.
             let closes =
                 call.number() == SYS_close || call.number() == SYS_fcntl && call.int(1) == F_GETFD;
-            if !closes {
-                node::admit(open.mount)?;
-                // If the caller is a destructor of a turmoil host, this cuts the power first.
-                node::host_disk();
-                enter(&open.disk)?;
+            if closes {
+                return files::carry_out(call, fd, &open);
             }
+            let _busy = node::admit(open.mount, call, open.flags)?;
+            // If the caller is a destructor of a turmoil host, this cuts the power first.
+            node::host_disk();
+            enter(&open.disk)?;
             files::carry_out(call, fd, &open)
         },
     )
@@ -197,7 +198,7 @@ fn on_paths(call: &Call) -> Option<isize> {
         call,
         || first.shown(),
         || {
-            node::admit(first.mount)?;
+            let _busy = node::admit(first.mount, call, 0)?;
             if targets.len() < named.len() || targets[1..].iter().any(|it| it.is_descriptor_link) {
                 return errno(EXDEV);
             }
@@ -228,7 +229,7 @@ fn on_map(call: &Call) -> Option<isize> {
     }
     let file = || "a memory map".to_owned();
     Some(answer(mount, call, file, || {
-        node::admit(mount)?;
+        let _busy = node::admit(mount, call, 0)?;
         let disk = node::disk().ok_or(Escape::NoNode)?;
         enter(&disk)?;
         maps::carry_out(call, &regions?, &disk)
@@ -296,7 +297,6 @@ fn answer(
     file: impl FnOnce() -> String,
     work: impl FnOnce() -> Answer,
 ) -> isize {
-    let is_sync = matches!(call.number(), SYS_fsync | SYS_fdatasync | SYS_msync);
     let carry_out = || {
         // A panic must not unwind into C.
         let result = panics::caught(work)
@@ -310,5 +310,5 @@ fn answer(
             }
         }
     };
-    threads::file_call(is_sync, || unobserved(carry_out))
+    threads::file_call(call.is_sync(), || unobserved(carry_out))
 }

@@ -3,19 +3,24 @@
 
 use std::cell::RefCell;
 use std::io::ErrorKind;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::rc::{Rc, Weak};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use afterimage_disk::disk::{
     Callers, CrashReport, FateRow, Fates, OpKind, OpOutcome, OpRecord, Profile, SimFs,
 };
 use afterimage_disk::lines::safe_for_logs;
+use afterimage_disk::real_io::RealIoGuard;
 use afterimage_disk::rng::hash;
 use afterimage_disk::std_fs::Disk;
 use tokio::runtime::{Handle, Id};
 
-use super::mount;
+use super::mount::{self, Mount};
 use super::sqlite::Seeded;
+use super::task::Task;
+use super::turns::Turns;
 
 /// How many lost changes of a host a failing test prints.
 const LOSSES_SHOWN: usize = 10;
@@ -26,7 +31,36 @@ thread_local! {
     static DEAD: RefCell<Option<Disk>> = const { RefCell::new(None) };
 }
 
-/// The disk of one turmoil host. `Sim::crash` and `Sim::bounce` cut its power.
+impl Mount {
+    /// Runs a test with turmoil under the guard of real files and servers, as `Explore` and madsim run theirs. The
+    /// mount alone refuses only what a host with a [`HostDisk`] changes through libc. The guard also covers clients,
+    /// other hosts, raw system calls and C streams. It needs a thread of its own, so build the `Sim` in `test`.
+    ///
+    /// # Panics
+    ///
+    /// If `test` does, if it has tried to change a real file, or if the kernel refuses a seccomp listener.
+    #[track_caller]
+    pub fn guarded<T: Send>(&self, test: impl FnOnce() -> T + Send) -> T {
+        let listener = Task::current();
+        let result = RealIoGuard::of_this_test().run(|| {
+            // A thread sleeps while the listener looks at its call.
+            Turns::own().add_thread(listener);
+            // A refusal explains the panic that follows from it.
+            catch_unwind(AssertUnwindSafe(test))
+        });
+        match result {
+            Ok(ended) => ended.unwrap_or_else(|panic| resume_unwind(panic)),
+            Err(why) => panic!(
+                "vacuous: {}. Data belongs below the mount, on a `HostDisk`. `Mount::allow_real` exempts a file \
+                 without data",
+                safe_for_logs(&why.to_string())
+            ),
+        }
+    }
+}
+
+/// The disk of one turmoil host. `Sim::crash` and `Sim::bounce` cut its power. A sync in `tokio::fs` or
+/// `spawn_blocking` takes 1 to 10 ms of simulated time, so the power can fail before it ends.
 ///
 /// ```text
 /// let _mount = afterimage_libc::mount("/sim");
@@ -42,6 +76,7 @@ struct Host {
     seed: u64,
     fs: SimFs,
     coverage: &'static Coverage,
+    turns: Arc<Turns>,
     /// The latest process, and its runtime.
     process: Option<(Id, Disk)>,
     is_powered: bool,
@@ -55,7 +90,8 @@ struct Host {
 }
 
 impl HostDisk {
-    /// An empty disk. The seed decides what its power cuts lose, within all that POSIX permits.
+    /// An empty disk. The seed decides how long its syncs take, and what its power cuts lose, within all that
+    /// POSIX permits.
     ///
     /// # Panics
     ///
@@ -80,6 +116,7 @@ impl HostDisk {
             callers: Callers::of(&fs),
             fs,
             coverage: &mount.hosts,
+            turns: Turns::own(),
             process: None,
             is_powered: false,
             changes: Vec::new(),
@@ -136,6 +173,17 @@ impl Host {
         assert!(!self.is_powered, "each host needs a `HostDisk` of its own");
         self.is_powered = true;
         self.process = Some((runtime, self.fs.boot().into()));
+        (self.turns).add_host(runtime, self.seed, self.cuts.len() as u64);
+    }
+
+    /// Returns whether a process was running.
+    fn end_process(&mut self) -> bool {
+        let was_powered = std::mem::take(&mut self.is_powered);
+        if was_powered && let Some((runtime, disk)) = &self.process {
+            self.turns.remove_host(*runtime);
+            DEAD.set(Some(disk.clone()));
+        }
+        was_powered
     }
 
     /// A read tests something once a crash has met a disk with data.
@@ -161,10 +209,9 @@ impl Host {
     }
 
     fn cut_power(&mut self) {
-        if !std::mem::take(&mut self.is_powered) {
+        if !self.end_process() {
             return;
         }
-        DEAD.set(self.process.clone().map(|(_, disk)| disk));
         // The simulation is being dropped. A cut now has no part in the failure.
         if std::thread::panicking() {
             return self.fs.kill();
@@ -208,9 +255,8 @@ impl Drop for Host {
         }
         self.take_ops();
         // `Sim` drops a host's software before its tasks.
-        if self.is_powered {
+        if self.end_process() {
             self.fs.kill();
-            DEAD.set(self.process.take().map(|(_, disk)| disk));
         }
     }
 }
