@@ -17,6 +17,7 @@ use super::hangs::DiskUse;
 use super::log::{Log, Site};
 use super::plan::Choice;
 use super::process::Process;
+use super::variant::Variant;
 use super::{Crash, DiskConfig, Disks, Stats, cut, lock};
 
 /// Why a process ends.
@@ -35,6 +36,7 @@ pub(super) struct Machine {
     supervisor: NodeId,
     /// Of the faults and the losses.
     seed: u64,
+    variant: Variant,
     pub time: TimeHandle,
     /// Locked after `state`.
     log: Arc<Mutex<Log>>,
@@ -94,12 +96,17 @@ impl Machine {
         if node == supervisor {
             config.rates = Rates::default();
         }
-        let mut rng = SimRng::new(disks.seed, &format!("disk of node {node}"));
+        let variant = disks.variant;
+        let mut rng = SimRng::new(variant.seed, &format!("disk of node {node}"));
         let random_profile = *rng.pick(&Profile::ALL);
         let profile = config.profile.unwrap_or(random_profile);
         let seed = rng.next_u64();
+        let fs = empty_disk(&mut rng, profile);
+        if let Some(seed) = variant.reseed(seed) {
+            rng = SimRng::new(seed, "timing");
+        }
         let state = State {
-            fs: empty_disk(&mut rng, profile),
+            fs,
             profile,
             config,
             faults: Faults::default(),
@@ -127,6 +134,7 @@ impl Machine {
             node,
             supervisor,
             seed,
+            variant,
             time,
             log: disks.log.clone(),
             state: Mutex::new(state),
@@ -262,7 +270,8 @@ impl Machine {
             state.kills += 1;
             format!("n{node}.kill.{}", state.kills)
         });
-        let report = cut::power_cut(&state.fs, self.seed, &name, &log.plan);
+        let seed = self.variant.reseed(self.seed).unwrap_or(self.seed);
+        let report = cut::power_cut(&state.fs, seed, &name, &log.plan);
         state.is_powered = false;
         state.stats.power_cuts += 1;
         state.stats.lost_changes += report.lost as u64;
@@ -293,7 +302,7 @@ impl Machine {
         }
         let count = state.counts.entry(kind).or_default();
         *count += 1;
-        let count = *count;
+        let count = self.variant.unshifted(*count);
         let name = || format!("n{}.{kind}.{count}", self.node);
         let seed = hash(&[self.seed, kind as u64, count]);
         let is_allowed = || lock(&self.log).take(Choice::Fault(name()));

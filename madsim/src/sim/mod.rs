@@ -2,6 +2,7 @@
 //! Each node has a `machine`: its disk and the `process` that runs on it. `call` gives operations
 //! their simulated time, `faults` injects failures, and `log` records what happened.
 //! `shrink` reduces the `plan` of a failing seed, and `explain` describes what is left.
+//! `regressions` saves that plan, and later runs it in each `variant` of its seed.
 
 pub(crate) mod call;
 mod config;
@@ -18,10 +19,12 @@ mod plan;
 mod process;
 mod progress;
 mod quiet;
+mod regressions;
 mod replay;
 mod report;
 mod runner;
 mod shrink;
+mod variant;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -44,6 +47,7 @@ pub use runner::{Test, test};
 
 use log::Log;
 use machine::{End, Machine};
+use variant::Variant;
 
 thread_local! {
     /// madsim's own `simulator()` panics without saying what is missing, so the disks are here.
@@ -52,7 +56,7 @@ thread_local! {
 
 /// The disks of one run.
 struct Disks {
-    seed: u64,
+    variant: Variant,
     /// What a new node starts with.
     config: Mutex<DiskConfig>,
     log: Arc<Mutex<Log>>,
@@ -63,10 +67,10 @@ struct Disks {
 
 impl Disks {
     /// Makes empty disks the current ones of this thread.
-    fn install(seed: u64, config: DiskConfig, mut log: Log) -> Arc<Disks> {
+    fn install(variant: Variant, config: DiskConfig, mut log: Log) -> Arc<Disks> {
         config.rates.expect(&mut log);
         let disks = Arc::new(Disks {
-            seed,
+            variant,
             config: Mutex::new(config),
             log: Arc::new(Mutex::new(log)),
             machines: Mutex::default(),

@@ -78,7 +78,7 @@ impl FromStr for Choice {
     }
 }
 
-#[derive(Debug, Clone, Default, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) enum Plan {
     #[default]
     All,
@@ -88,6 +88,18 @@ pub(super) enum Plan {
 impl Plan {
     pub fn only<'a>(choices: impl IntoIterator<Item = &'a Choice>) -> Self {
         Plan::Only(choices.into_iter().cloned().collect())
+    }
+
+    /// The same faults, whose power cuts may lose any operation. An edit renumbers the operations.
+    pub fn with_any_losses(&self) -> Self {
+        let widened = |choice: &Choice| match choice {
+            Choice::Loss { cut, .. } => Choice::Losses { cut: cut.clone() },
+            other => other.clone(),
+        };
+        match self {
+            Plan::All => Plan::All,
+            Plan::Only(choices) => Plan::Only(choices.iter().map(widened).collect()),
+        }
     }
 
     pub fn allows(&self, choice: &Choice) -> bool {

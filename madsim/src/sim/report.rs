@@ -1,8 +1,11 @@
 //! The results of a test.
 
 use std::fmt;
+use std::path::PathBuf;
 
 use afterimage_disk::lines::safe_for_logs;
+
+use super::plan::Plan;
 
 /// How many events a failure shows, besides those that shrinking left. A replay prints all of them.
 pub(super) const EVENTS_SHOWN: usize = 10;
@@ -91,6 +94,8 @@ impl fmt::Display for Stats {
 pub struct Report {
     /// The number of seeds that were run.
     pub seeds: u64,
+    /// The number of saved regressions that passed before the seeds. The other fields leave their runs out.
+    pub regressions: usize,
     /// The sums over all seeds and nodes.
     pub stats: Stats,
     /// A hash of every operation with its time, every crash, and the contents of the disks. One
@@ -107,7 +112,23 @@ pub struct Report {
 }
 
 impl Report {
-    pub(super) fn has_only_unread_crashes(&self) -> bool {
+    pub(super) fn unless_vacuous(self) -> Result<Report, Error> {
+        if self.stats.operations == 0 {
+            Err(Error::DiskUnused)
+        } else if self.excuse.is_some() {
+            Ok(self)
+        } else if !self.unfired.is_empty() {
+            Err(Error::Unfired(self.unfired))
+        } else if !self.has_struck {
+            Err(Error::NoFault)
+        } else if self.has_only_unread_crashes() {
+            Err(Error::Unread)
+        } else {
+            Ok(self)
+        }
+    }
+
+    fn has_only_unread_crashes(&self) -> bool {
         self.stats.has_crash() && !self.has_read_after_crash
     }
 }
@@ -122,7 +143,11 @@ pub(super) enum Excuse {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "seeds passed: {}, {}", self.seeds, self.stats)?;
+        write!(f, "seeds passed: {}, ", self.seeds)?;
+        if self.regressions > 0 {
+            write!(f, "regressions passed: {}, ", self.regressions)?;
+        }
+        write!(f, "{}", self.stats)?;
         if let Some(excuse) = self.excuse {
             let why = match excuse {
                 Excuse::Allowed => "`allow_unfired_faults`",
@@ -166,6 +191,17 @@ pub struct FailedSeed {
     pub is_flaky: bool,
     /// The shell command that replays it, shrunk if it was.
     pub replay: String,
+    /// The faults of that command.
+    pub(super) plan: Plan,
+    pub(super) regression: Option<RegressionNote>,
+}
+
+/// What a failure has to do with the test's regressions.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum RegressionNote {
+    Replayed(PathBuf),
+    Saved(PathBuf),
+    NotSaved(String),
 }
 
 /// A failing run from which faults, [steps](super::step) and losses were left out.
@@ -242,6 +278,11 @@ impl fmt::Display for FailedSeed {
                 "not deterministic: a second run with the same faults ended in another way".into(),
             );
         }
+        lines.extend(self.regression.as_ref().map(|note| match note {
+            RegressionNote::Replayed(path) => format!("regression: {}", path.display()),
+            RegressionNote::Saved(path) => format!("saved: {}", path.display()),
+            RegressionNote::NotSaved(why) => format!("not saved: {why}"),
+        }));
         lines.push(format!("replay: {}", self.replay));
         f.write_str(&safe_for_logs(&lines.join("\n")))
     }

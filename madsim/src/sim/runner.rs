@@ -3,11 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
+use std::panic::Location;
+use std::path::{Path, PathBuf};
 use std::task::Poll;
 use std::time::Duration;
 use std::{env, mem};
 
 use afterimage_disk::interposer::{begin_run, take_escape};
+use afterimage_disk::lines::safe_for_logs;
 use afterimage_disk::panics::caught;
 use afterimage_disk::real_io::RealIoGuard;
 use afterimage_disk::{parallel, rng};
@@ -17,8 +20,10 @@ use super::explain::explain;
 use super::log::Log;
 use super::plan::{Choice, Plan};
 use super::progress::Progress;
-use super::report::Excuse;
+use super::regressions::{Regression, Regressions};
+use super::report::{Excuse, RegressionNote};
 use super::shrink::{Shrinker, fails_alike};
+use super::variant::Variant;
 use super::{
     CURRENT, DiskConfig, Disks, Error, FailedSeed, Plugin, Report, Shrunk, Stats, lock, replay,
 };
@@ -37,6 +42,7 @@ pub fn test<F: Future<Output = ()>>(body: impl Fn() -> F + Sync) -> Report {
 /// |---|---|
 /// | `MADSIM_TEST_SEED` | Replays this seed, and prints every operation and what each power cut lost |
 /// | `AFTERIMAGE_FAULTS` | With `MADSIM_TEST_SEED`: only these faults, as a failure lists them |
+/// | `AFTERIMAGE_VARIANT` | With `MADSIM_TEST_SEED`: the variant of the seed in which a regression has failed |
 /// | `MADSIM_TEST_NUM` | The number of seeds; with `MADSIM_TEST_SEED`, from that one on |
 /// | `MADSIM_TEST_JOBS` | How many seeds run at once; the result does not depend on it |
 /// | `MADSIM_TEST_CHECK_DETERMINISM` | [`Test::check_determinism`] |
@@ -48,8 +54,9 @@ pub fn test<F: Future<Output = ()>>(body: impl Fn() -> F + Sync) -> Report {
 #[derive(Debug, Clone)]
 #[must_use = "a test does nothing until `run`"]
 pub struct Test {
-    first_seed: u64,
+    first_seed: Option<u64>,
     seeds: u64,
+    regressions: Option<Regressions>,
     disks: DiskConfig,
     madsim: madsim::Config,
     time_limit: Duration,
@@ -64,8 +71,9 @@ pub struct Test {
 impl Default for Test {
     fn default() -> Self {
         Test {
-            first_seed: 0,
+            first_seed: None,
             seeds: 100,
+            regressions: None,
             disks: DiskConfig::default(),
             madsim: madsim::Config::default(),
             time_limit: Duration::from_secs(3600),
@@ -91,9 +99,17 @@ impl Test {
         self
     }
 
-    /// Begins with this seed instead of 0. With `seeds(1)`, that makes a regression test.
+    /// Begins with this seed instead of 0. With `seeds(1)`, the test replays that seed, which need not meet
+    /// every fault.
     pub fn first_seed(mut self, seed: u64) -> Self {
-        self.first_seed = seed;
+        self.first_seed = Some(seed);
+        self
+    }
+
+    /// Where [`Test::run`] saves a failure. For the test `NAME` in `tests/kv.rs`, the default is
+    /// `tests/kv.regressions/NAME`.
+    pub fn regression_dir(mut self, dir: impl Into<PathBuf>) -> Self {
+        self.regressions = Some(Regressions(dir.into()));
         self
     }
 
@@ -149,24 +165,42 @@ impl Test {
         self
     }
 
-    /// Runs `body` once for each seed, and prints what was covered. A failure is printed at once,
-    /// and then shrunk.
+    /// Runs `body` for the test's regressions and then once for each seed, and prints what was covered.
+    /// A failure is printed at once, and then shrunk and saved as a regression. A replay of one seed
+    /// neither runs nor saves regressions.
     ///
     /// # Panics
     ///
-    /// With the text of the [`Error`], if the test does not pass.
+    /// With the text of the [`Error`], if the test does not pass. Also if a regression can't be read.
     #[track_caller]
     pub fn run<F: Future<Output = ()>>(&self, body: impl Fn() -> F + Sync) -> Report {
-        match self.clone().show_progress().try_run(body) {
+        let source = Path::new(Location::caller().file());
+        let dir = (!self.is_replay(&self.settings()))
+            .then(|| (self.regressions.clone()).unwrap_or_else(|| Regressions::beside(source)));
+        let regressions = match dir.as_ref().map(Regressions::load).transpose() {
+            Ok(regressions) => regressions.unwrap_or_default(),
+            Err(why) => panic!("{}", safe_for_logs(&why)),
+        };
+        match self.clone().show_progress().search(&regressions, &body) {
             Ok(report) => {
                 eprintln!("{report}");
                 report
+            }
+            Err(Error::Failed(mut failure))
+                if failure.regression.is_none() && !failure.is_flaky =>
+            {
+                let saved = dir.map(|dir| dir.save(&failure));
+                failure.regression = saved.map(|saved| {
+                    saved.map_or_else(RegressionNote::NotSaved, RegressionNote::Saved)
+                });
+                panic!("{failure}")
             }
             Err(error) => panic!("{error}"),
         }
     }
 
-    /// Like [`Test::run`], but returns the error and does not print it.
+    /// Like [`Test::run`], but returns the error and does not print it. It neither runs nor saves
+    /// regressions, so it suits a seeded bug that must be found.
     ///
     /// # Panics
     ///
@@ -175,39 +209,63 @@ impl Test {
         &self,
         body: impl Fn() -> F + Sync,
     ) -> Result<Report, Error> {
+        self.search(&[], &body)
+    }
+
+    fn search<F: Future<Output = ()>>(
+        &self,
+        regressions: &[Regression],
+        body: &(impl Fn() -> F + Sync),
+    ) -> Result<Report, Error> {
         let settings = self.settings();
-        let is_replay = is_set("MADSIM_TEST_SEED") && settings.count == 1;
-        let replayed = replay::plan(is_replay);
+        let is_traced = is_set("MADSIM_TEST_SEED") && settings.count == 1;
+        let replayed = replay::plan(is_traced);
+        let number = replay::variant(is_traced);
         let plan = replayed.clone().unwrap_or_default();
         let limit = settings.time_limit.unwrap_or(self.time_limit);
         let guard = RealIoGuard::of_this_test();
         // A fresh thread for each run: std draws the keys of its hash maps once per thread.
-        let run_once = |seed, log, limit| {
-            let run = || self.simulate(&settings, seed, log, limit, &body);
+        let run_once = |variant: Variant, log, limit| {
+            let run = || self.simulate(&settings, variant, log, limit, body);
             guard
                 .run_on_new_thread(self.allows_real_io, run)
-                .map_err(|error| real_io(seed, &error))
+                .map_err(|error| real_io(variant.seed, &error))
         };
+        let failure = |variant, run| {
+            // The finding outranks a repetition's change of a real file.
+            let again = |log, limit| run_once(variant, log, limit).ok();
+            Box::new(self.failure(variant, run, replayed.is_none(), limit, &again))
+        };
+        for regression in regressions {
+            let run = |variant, plan| run_once(variant, Log::new(plan), limit);
+            if let Some((variant, run)) = regression.first_failure(run)? {
+                let mut failure = failure(variant, run);
+                failure.regression = Some(RegressionNote::Replayed(regression.path.clone()));
+                return Err(Error::Failed(failure));
+            }
+        }
         let run_seed = |seed| {
+            let variant = Variant { seed, number };
             let mut log = Log::new(plan.clone());
-            log.is_verbose = is_replay;
-            let run = run_once(seed, log, limit)?;
+            log.is_verbose = is_traced;
+            let run = run_once(variant, log, limit)?;
             if settings.check && run.panic.is_none() {
-                let again = run_once(seed, Log::new(plan.clone()), limit)?;
+                let again = run_once(variant, Log::new(plan.clone()), limit)?;
                 if again.panic.is_some() || again.log.digest() != run.log.digest() {
                     return Err(Error::Nondeterministic(seed));
                 }
             }
-            Ok((seed, run))
+            Ok((variant, run))
         };
         let mut report = Report {
             seeds: settings.count,
+            regressions: regressions.len(),
             stats: Stats::default(),
             digest: 0,
             unfired: Vec::new(),
             has_struck: false,
             has_read_after_crash: false,
-            excuse: match (self.allows_unfired_faults, is_replay) {
+            excuse: match (self.allows_unfired_faults, self.is_replay(&settings)) {
                 (true, _) => Some(Excuse::Allowed),
                 (false, true) => Some(Excuse::Replay),
                 (false, false) => None,
@@ -223,20 +281,12 @@ impl Test {
                 break;
             }
             for run in parallel::map(jobs, batch, run_seed) {
-                let (seed, run) = run?;
+                let (variant, run) = run?;
                 guard
                     .verify_lookups(&run.log.files)
-                    .map_err(|error| real_io(seed, &error))?;
+                    .map_err(|error| real_io(variant.seed, &error))?;
                 if run.panic.is_some() {
-                    // The finding outranks a repetition's change of a real file.
-                    let again = |log, limit| run_once(seed, log, limit).ok();
-                    let shrink_runs = match replayed {
-                        Some(_) => 0,
-                        None if run.is_over_time => self.shrink_runs / 20,
-                        None => self.shrink_runs,
-                    };
-                    let failure = self.failure(seed, run, shrink_runs, limit, &again);
-                    return Err(Error::Failed(Box::new(failure)));
+                    return Err(Error::Failed(failure(variant, run)));
                 }
                 report.has_struck |= run.has_struck;
                 report.has_read_after_crash |= run.has_read_after_crash;
@@ -249,26 +299,20 @@ impl Test {
         }
         expected.retain(|_, has_fired| !*has_fired);
         report.unfired = Vec::from_iter(expected.into_keys());
-        if report.stats.operations == 0 {
-            Err(Error::DiskUnused)
-        } else if report.excuse.is_some() {
-            Ok(report)
-        } else if !report.unfired.is_empty() {
-            Err(Error::Unfired(report.unfired))
-        } else if !report.has_struck {
-            Err(Error::NoFault)
-        } else if report.has_only_unread_crashes() {
-            Err(Error::Unread)
-        } else {
-            Ok(report)
-        }
+        report.unless_vacuous()
+    }
+
+    /// Whether the environment or the test has chosen one seed out of a campaign.
+    fn is_replay(&self, settings: &Builder) -> bool {
+        let is_kept = self.first_seed.is_some() && self.seeds == 1;
+        settings.count == 1 && (is_kept || is_set("MADSIM_TEST_SEED"))
     }
 
     /// The environment's settings, with ours where it has none.
     fn settings(&self) -> Builder {
         let mut settings = Builder::from_env();
         if !is_set("MADSIM_TEST_SEED") {
-            settings.seed = self.first_seed;
+            settings.seed = self.first_seed.unwrap_or(0);
         }
         // Not `settings.count`: madsim raises that for its own check of determinism.
         settings.count = match env::var("MADSIM_TEST_NUM") {
@@ -287,20 +331,27 @@ impl Test {
     /// file has no outcome.
     fn failure(
         &self,
-        seed: u64,
+        variant: Variant,
         run: Run,
-        shrink_runs: u32,
+        may_shrink: bool,
         limit: Duration,
         again: &dyn Fn(Log, Duration) -> Option<Run>,
     ) -> FailedSeed {
+        let shrink_runs = match (may_shrink, run.is_over_time) {
+            (false, _) => 0,
+            (true, true) => self.shrink_runs / 20,
+            (true, false) => self.shrink_runs,
+        };
         let mut failure = FailedSeed {
-            seed,
+            seed: variant.seed,
             message: run.panic.clone().unwrap_or_default(),
             events: run.log.events.iter().map(ToString::to_string).collect(),
             stats: run.stats,
             shrunk: None,
             is_flaky: false,
-            replay: replay::command(seed, &run.log.plan),
+            replay: replay::command(variant, &run.log.plan),
+            plan: run.log.plan.clone(),
+            regression: None,
         };
         if self.shrink_runs == 0 {
             return failure;
@@ -328,7 +379,8 @@ impl Test {
         }
         match explain(&best, &|log| again(log, limit), &shrinker.progress) {
             Some(shrunk) => {
-                failure.replay = replay::command(seed, &best.log.plan);
+                failure.replay = replay::command(variant, &best.log.plan);
+                failure.plan = best.log.plan;
                 failure.shrunk = Some(Shrunk {
                     faults_before,
                     is_minimal,
@@ -343,18 +395,22 @@ impl Test {
     fn simulate<F: Future<Output = ()>>(
         &self,
         settings: &Builder,
-        seed: u64,
+        variant: Variant,
         log: Log,
         limit: Duration,
         body: &impl Fn() -> F,
     ) -> Run {
+        let seed = variant.seed;
         let _run = begin_run(|| seed);
         let mut runtime = Runtime::with_seed_and_config(seed, settings.config.clone());
         runtime.set_time_limit(limit);
         runtime.set_allow_system_thread(settings.allow_system_thread);
-        let disks = Disks::install(seed, self.disks.clone(), log);
+        let disks = Disks::install(variant, self.disks.clone(), log);
         runtime.add_simulator::<Plugin>();
-        let mut result = drive(&runtime, &disks, async { body().await });
+        let mut result = drive(&runtime, &disks, async {
+            variant.change_schedule();
+            body().await;
+        });
 
         let machines = disks.machines();
         let elapsed = machines[0].time.elapsed();

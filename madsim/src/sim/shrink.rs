@@ -71,6 +71,11 @@ pub(super) fn fails_alike(a: &Run, b: &Run) -> bool {
     a.panic.as_deref().map(identity) == b.panic.as_deref().map(identity)
 }
 
+/// What identifies a panic even after an edit has moved it.
+pub(super) fn words(panic: &str) -> &str {
+    identity(panic).1
+}
+
 /// A panic's location, and its words before the first number or list. The location alone would
 /// confuse all errors that reach one `unwrap`.
 fn identity(panic: &str) -> (&str, &str) {

@@ -4,6 +4,7 @@
 mod crashes;
 mod engine;
 mod faults;
+mod regressions;
 mod runner;
 mod same_as_tokio;
 mod seeded_bugs;
