@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::io;
 use std::path::Path;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -68,7 +69,7 @@ impl Settings {
     }
 }
 
-/// Runs until it is killed. `addresses`: of node 1, node 2 and so on.
+/// Runs until it is killed, or its disk fails. `addresses`: of node 1, node 2 and so on.
 pub fn run(id: u64, dir: &Path, addresses: &str, settings: Settings) -> Result<(), Box<dyn Error>> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
@@ -108,8 +109,14 @@ async fn serve(
         snapshots,
         members,
     };
+    // OpenRaft stops for good after an error of its storage, and only a new process recovers.
+    let waiting = node.raft.wait(None);
+    let mut stopped = pin!(waiting.metrics(|metrics| metrics.running_state.is_err(), "an error"));
     loop {
-        let (stream, _) = listener.accept().await?;
+        let (stream, _) = tokio::select! {
+            accepted = listener.accept() => accepted?,
+            metrics = &mut stopped => return Ok(metrics?.running_state?),
+        };
         let node = node.clone();
         tokio::spawn(async move {
             // Not fatal: the peer has ended, or will reconnect.
