@@ -216,6 +216,7 @@ mod tests {
     fn the_work_of_a_pool_has_an_unknown_caller() {
         for stack in [
             "~std/src/fs.rs:1 in write|~tokio-1.55.1/src/fs/write.rs:2 in write|__rust_try in kv",
+            "~tokio-1.55.1/src/fs/write.rs:2 in write|~tracing-0.1.44/src/instrument.rs:3 in poll",
             "~sync_all in std|~poll in tokio|~__rust_try in kv|~thread_start in std",
             "~std/src/fs.rs:1 in rename|~async-fs-2.1.0/src/lib.rs:2|~blocking-1.6.0-rc.1/src/lib.rs:3",
             "~fsync in libc.so.6|~/usr/lib/python3.13/concurrent/futures/thread.py:58 in run",

@@ -5,9 +5,10 @@
 
 use super::Frame;
 
-/// Rust's pools, its executors, and the crates that only move `std::fs` to a pool.
+/// Rust's pools, its executors, and the crates that only move `std::fs` to a pool or wrap its jobs.
 const CRATES: &str = "tokio tokio-util actix-rt async-executor async-fs async-global-executor async-std async-task \
-    blocking smol futures-core futures-executor futures-lite futures-task futures-util rayon rayon-core threadpool";
+    blocking smol futures-core futures-executor futures-lite futures-task futures-util rayon rayon-core threadpool \
+    tracing";
 const STANDARD_CRATES: [&str; 3] = ["std", "core", "alloc"];
 /// The pools of the standard libraries of Python, Java and C++.
 const FILES: [&str; 4] = [

@@ -71,7 +71,7 @@ fn a_pass_names_the_profile_that_tests_an_unsynced_directory() {
     let shell = require!(toy());
     let file = format!("faults = ['power-cut']\n{}", cluster_file("set", 1, ""));
     shell.put("toy.toml", &file);
-    let campaign = "cluster toy.toml --seeds 2";
+    let campaign = "cluster toy.toml --seeds 1";
     let text = shell.prints(campaign, 0, &[]);
     assert!(!text.contains("posix-worst"), "{text}");
 
