@@ -1,5 +1,6 @@
 //! The library that recorded programs load by `LD_PRELOAD`. It wraps the libc calls that FUSE does
-//! not pass on, and reports them to the recorder by `ioctl` calls on files of the mount.
+//! not pass on, and reports them to the recorder by `ioctl` calls on files of the mount. It also notes
+//! which stacks have allocated the tasks of tokio.
 //!
 //! It must work in any process, before `main`. So it uses no standard library, allocates nothing,
 //! and loads without a libc. The wrappers make their system calls directly.
