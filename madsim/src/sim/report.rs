@@ -115,9 +115,9 @@ impl Report {
     pub(super) fn unless_vacuous(self) -> Result<Report, Error> {
         if self.stats.operations == 0 {
             Err(Error::DiskUnused)
-        } else if self.excuse.is_some() {
+        } else if matches!(self.excuse, Some(Excuse::Allowed | Excuse::Replay)) {
             Ok(self)
-        } else if !self.unfired.is_empty() {
+        } else if self.excuse.is_none() && !self.unfired.is_empty() {
             Err(Error::Unfired(self.unfired))
         } else if !self.has_struck {
             Err(Error::NoFault)
@@ -139,6 +139,8 @@ pub(super) enum Excuse {
     Allowed,
     /// One seed out of many need not meet every fault.
     Replay,
+    /// A seed that a test keeps need not meet every fault either, but without any it would guard nothing.
+    Kept,
 }
 
 impl fmt::Display for Report {
@@ -151,7 +153,7 @@ impl fmt::Display for Report {
         if let Some(excuse) = self.excuse {
             let why = match excuse {
                 Excuse::Allowed => "`allow_unfired_faults`",
-                Excuse::Replay => "a replay of one seed",
+                Excuse::Replay | Excuse::Kept => "a replay of one seed",
             };
             if !self.has_struck {
                 write!(

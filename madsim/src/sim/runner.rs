@@ -267,7 +267,8 @@ impl Test {
             has_read_after_crash: false,
             excuse: match (self.allows_unfired_faults, self.is_replay(&settings)) {
                 (true, _) => Some(Excuse::Allowed),
-                (false, true) => Some(Excuse::Replay),
+                (false, true) if is_traced => Some(Excuse::Replay),
+                (false, true) => Some(Excuse::Kept),
                 (false, false) => None,
             },
             allows_real_io: self.allows_real_io,

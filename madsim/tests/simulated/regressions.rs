@@ -203,7 +203,15 @@ fn the_default_directory_is_beside_the_test() {
 fn one_chosen_seed_may_lack_faults_but_a_campaign_may_not() {
     let world = || async { Node::new().run(fs::write("file", "x")).await.unwrap() };
     let test = Test::new().disks(DiskConfig::new().io_errors(1e-12));
-    let summary = test.clone().first_seed(7).seeds(1).run(world).to_string();
+    let kept = test.clone().first_seed(7).seeds(1);
+    assert_eq!(kept.try_run(world), Err(Error::NoFault));
+    let with_kill = || async {
+        let node = Node::new();
+        node.run(fs::write("file", "x")).await.unwrap();
+        node.kill();
+        node.disk.files();
+    };
+    let summary = kept.run(with_kill).to_string();
     assert!(
         summary.ends_with("random I/O errors (a replay of one seed)"),
         "{summary}"
