@@ -182,6 +182,7 @@ fn a_script_that_proves_nothing_is_no_pass() {
             "hangs" => thread::sleep(Duration::MAX),
             "exits" => process::exit(0),
             "cuts no link" => script.partition([node], node.peers()),
+            "reads nothing back" => script.restart(node),
             "restarts first" => {
                 script.restart(node);
                 call(node, "")?;
@@ -199,12 +200,25 @@ fn a_script_that_proves_nothing_is_no_pass() {
         ("is short", Some(KILL), "s1 had no effect"),
         ("is short", None, "until `faults_have_ended`"),
         ("restarts first", Some(KILL), "after the plan has restarted"),
+        ("reads nothing back", Some(""), "read the data afterwards"),
         ("cuts no link", Some(""), "has not tested"),
     ] {
         cluster = cluster.env("MISTAKE", mistake);
         let outcome = steps.map_or_else(|| cluster.run(), |steps| cluster.run_plan(&plan(steps)));
         assert_inconclusive(&outcome, &[reason]);
     }
+}
+
+#[test]
+fn a_power_cut_of_the_script_needs_data_on_the_disk() {
+    require!(machines());
+    let cluster = cluster().nodes(1, probe_peers).script(|script| {
+        let node = script.node(1);
+        script.cut_power(node);
+        script.restart(node);
+        is_linked(node, node).map(drop)
+    });
+    assert_inconclusive(&cluster.run_plan(&plan("")), &["no data to lose"]);
 }
 
 #[test]

@@ -77,6 +77,7 @@ pub enum GapKind {
     ScriptUnanswered,
     ScriptEarly,
     ScriptBeforeRestart,
+    ScriptCrashUnchecked,
     StepsAfterScript,
 }
 
@@ -157,6 +158,8 @@ impl GapKind {
                 "let the script ask the nodes, and check their answers"),
             ScriptEarly => (CLOSABLE, "the script has got no data from the nodes after a fault of the plan", KEEP_SCRIPTING),
             ScriptBeforeRestart => (CLOSABLE, "the script has got no data from the nodes after the plan has restarted a node", KEEP_SCRIPTING),
+            ScriptCrashUnchecked => (CLOSABLE, "the script has stopped or restarted a node, and has got no data from the nodes since",
+                "let the script read the data afterwards"),
             StepsAfterScript => (SAMPLED, "the script returned before the last steps of the plan", ""),
             SparseWrites => (SAMPLED, "less than one write a second succeeded during the faults; perhaps the cluster was mostly down", ""),
             FaultsEndedEarly => (SAMPLED, "the faults ended early, because writes did not resume within the plan's `stuck_ms`", ""),

@@ -38,7 +38,7 @@ fn has_saved_files(guest: &GuestState) -> bool {
         || !guest.machine.written_dirs().iter().all(is_scratch)
 }
 
-fn aims_at_disks(plan: &Plan) -> bool {
+pub(super) fn aims_at_disks(plan: &Plan) -> bool {
     plan.steps.iter().any(|step| {
         matches!(
             step.action,
@@ -50,8 +50,7 @@ fn aims_at_disks(plan: &Plan) -> bool {
     })
 }
 
-pub(super) fn add_of_disks(gaps: &mut RunGaps, plan: &Plan, guests: &Guests) {
-    let aims_at_disks = aims_at_disks(plan);
+pub(super) fn add_of_disks(gaps: &mut RunGaps, aims_at_disks: bool, guests: &Guests) {
     let has_written = guests.have_written();
     gaps.open_if(!has_written && aims_at_disks, GapKind::NoDataOnDisk);
     gaps.close_if(has_written, GapKind::NoDataOnDisk);
@@ -62,11 +61,11 @@ pub(super) fn add_of_disks(gaps: &mut RunGaps, plan: &Plan, guests: &Guests) {
 pub(super) fn add_of_containers(
     gaps: &mut RunGaps,
     plan: &Plan,
+    aims_at_disks: bool,
     cluster: &ClusterFile,
     guests: &Guests,
 ) {
     let steps = &plan.steps;
-    let aims_at_disks = aims_at_disks(plan);
     for (guest, command) in guests.iter().zip(&cluster.commands) {
         let synced = guest.machine.synced_dirs();
         if guest.role.is_node() && aims_at_disks {

@@ -29,8 +29,11 @@ pub(super) struct Script {
     pub awaited: Option<NodeId>,
     pub has_caused_faults: bool,
     pub has_returned: bool,
+    /// When it has first stopped a node, and first restarted one.
+    pub first_stop_us: Option<u64>,
+    pub first_restart_us: Option<u64>,
+    pub power_cuts: u64,
     cut_links: BTreeSet<Link>,
-    power_cuts: u64,
 }
 
 impl Script {
@@ -41,8 +44,10 @@ impl Script {
             awaited: None,
             has_caused_faults: false,
             has_returned: false,
-            cut_links: BTreeSet::new(),
+            first_stop_us: None,
+            first_restart_us: None,
             power_cuts: 0,
+            cut_links: BTreeSet::new(),
         })
     }
 
@@ -90,6 +95,10 @@ impl Script {
     ) {
         let heard_us = guests[self.machine].last_data_us;
         gaps.decide(heard_us.is_none(), GapKind::ScriptUnanswered);
+        // As with a plan, a loss shows only after a restart, if there is one.
+        if let Some(crash_us) = self.first_restart_us.or(self.first_stop_us) {
+            gaps.decide(heard_us <= Some(crash_us), GapKind::ScriptCrashUnchecked);
+        }
         if heard_us.is_some() && fault_us.is_some() {
             let begun = world.schedule.begun;
             gaps.decide(begun == 0 || heard_us < fault_us, GapKind::ScriptEarly);

@@ -181,9 +181,11 @@ impl ProgramRun {
         if !world.is_finished {
             return all;
         }
-        gaps::add_of_disks(&mut all, &world.plan, guests);
+        let aims_at_disks = gaps::aims_at_disks(&world.plan)
+            || (self.script.as_ref()).is_some_and(|script| script.power_cuts > 0);
+        gaps::add_of_disks(&mut all, aims_at_disks, guests);
         self.workload.add_gaps(guests, &mut all);
-        gaps::add_of_containers(&mut all, &world.plan, cluster, guests);
+        gaps::add_of_containers(&mut all, &world.plan, aims_at_disks, cluster, guests);
         let has_tested = self
             .composer
             .as_ref()
@@ -192,7 +194,7 @@ impl ProgramRun {
         match &self.script {
             Some(script) => script.add_gaps(&mut all, world, guests, fault_us),
             None => {
-                gaps::add_of_checks(&mut all, cluster, guests, assertions, has_tested, fault_us)
+                gaps::add_of_checks(&mut all, cluster, guests, assertions, has_tested, fault_us);
             }
         }
         gaps::add_of_assertions(&mut all, guests, assertions);

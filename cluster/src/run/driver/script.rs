@@ -30,6 +30,14 @@ impl ProgramRun {
 
     fn follow_order(&mut self, id: NodeId, order: ScriptOrder) {
         let id_of = |number: u8| NodeId(number.into());
+        let (now_us, script) = (self.world.now_us, self.script_mut());
+        match order {
+            ScriptOrder::Kill { .. } | ScriptOrder::CutPower { .. } => {
+                script.first_stop_us.get_or_insert(now_us);
+            }
+            ScriptOrder::Restart { .. } => _ = script.first_restart_us.get_or_insert(now_us),
+            _ => {}
+        }
         match order {
             ScriptOrder::Ask => {}
             ScriptOrder::Kill { node } => {
