@@ -223,7 +223,7 @@ pub(crate) enum Omission {
     // Saves after a crash.
     #[error(
         "saving after a kill that leaves {0}: the recording does not keep the contents of a temporary \
-         file over 4 KiB"
+         file over 256 KiB, nor over 4 KiB for further files with like names"
     )]
     UnknownTempFiles(String),
     #[error(
@@ -296,7 +296,7 @@ pub(crate) enum Omission {
     #[error(
         "old data in a second run: the saves of the first run add up, but a restart after its clean exit removes more data \
          than they do. If the program should keep that data, it has a bug. If the workload updates it, let the first run do \
-         so too. If the workload starts over, make it continue, or pass --no-later-saves"
+         so too, or leave it out of the observer's output. If the workload starts over, make it continue, or pass --no-later-saves"
     )]
     RestartDrops,
     #[error(

@@ -38,8 +38,8 @@ use crate::tmpdir;
 const LOCK_LEN_MAX: u64 = 256;
 /// The recording keeps the bytes of no longer file.
 const KEPT_LEN_MAX: u64 = 4096;
-/// The same for a file with a fixed name. The next run meets such a file, and a program has few of them.
-const FIXED_KEPT_LEN_MAX: u64 = 256 << 10;
+/// The same for the first file of each [`role`], and for a name that is used again. The next run may meet those.
+const FIRST_KEPT_LEN_MAX: u64 = 256 << 10;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct TempFile {
@@ -86,6 +86,8 @@ pub(crate) struct Tracker {
     /// The latest creation of each path.
     created: BTreeMap<PathBuf, Creation>,
     removed: BTreeMap<PathBuf, History>,
+    /// Those of the files whose bytes were wanted.
+    roles: BTreeSet<String>,
 }
 
 impl Tracker {
@@ -95,6 +97,7 @@ impl Tracker {
             tmpdir: tmpdir.canonicalize().ok(),
             created: BTreeMap::new(),
             removed: BTreeMap::new(),
+            roles: BTreeSet::new(),
         }
     }
 
@@ -162,10 +165,10 @@ impl Tracker {
         (self.removed).insert(path.to_owned(), History { file, lifetimes });
     }
 
-    fn kept_bytes(&self, path: &Path, status: &Metadata) -> Option<Vec<u8>> {
-        let name = path.file_name()?.to_string_lossy();
-        let len_max = if self.removed.contains_key(path) || role(&name) == name {
-            FIXED_KEPT_LEN_MAX
+    fn kept_bytes(&mut self, path: &Path, status: &Metadata) -> Option<Vec<u8>> {
+        let is_first = self.roles.insert(role(&path.to_string_lossy()));
+        let len_max = if is_first || self.removed.contains_key(path) {
+            FIRST_KEPT_LEN_MAX
         } else {
             KEPT_LEN_MAX
         };
@@ -265,9 +268,16 @@ pub(crate) fn kills(recording: &Recording) -> Vec<Kill> {
     });
     let mut roles = BTreeSet::new();
     wanted.retain(|candidate| roles.insert(role(&candidate.name)));
+    let first_line = recording
+        .events
+        .iter()
+        .position(|event| event.op.is_print());
     let mut kills = Vec::new();
     while let Some(first) = wanted.first() {
-        let Lifetime { from, to } = first.lifetimes[0];
+        // In the first save, there may be no data to lose yet.
+        let mut lifetimes = first.lifetimes.iter();
+        let with_data = lifetimes.find(|life| first_line.is_some_and(|line| life.to > line));
+        let Lifetime { from, to } = *with_data.unwrap_or(&first.lifetimes[0]);
         let acknowledgement = (from..to).find(|event| recording.events[*event].op.is_print());
         let event = acknowledgement.unwrap_or(from);
         wanted.retain(|candidate| !is_left(candidate, event));

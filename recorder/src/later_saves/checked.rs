@@ -13,7 +13,7 @@ use afterimage_disk::recording::{Outline, role};
 
 use super::growth::starts_over;
 use super::later_check::{LaterCheck, LaterLines};
-use super::rerun::{Rerunner, executor_of};
+use super::rerun::{Rerunner, after_lines, executor_of};
 use super::restarts::{filled_at, runnable};
 use super::search::{NewSaves, search_saves};
 use super::transient::Transients;
@@ -255,14 +255,24 @@ fn lacks_only_syncs(run: &Recovery) -> bool {
     findings.len() > 0 && findings.all(|found| found.kind == FindingKind::MissingSync)
 }
 
-/// The clean exit, the last acknowledgement, each transient entry, and the first sync of each kind of file.
+/// The clean exit, the last acknowledgement, each transient entry before and after the first save, and the first
+/// sync of each kind of file.
 fn kills(recording: &Recording, level: Level) -> Vec<Twins> {
     let max = KILLS_PER_LEVEL * level.number() as usize;
     let transients = Transients::of(recording, level);
-    let mut identities = BTreeSet::new();
-    let created = transients.created.iter();
-    let created = created.filter(|(path, _)| identities.insert(transients.identity(path)));
-    let beside_leftovers = created.map(|&(path, event)| Twins {
+    // In the first save, there may be no data to lose yet.
+    let saved_at = after_lines(recording).first().copied();
+    let created = [0].into_iter().chain(saved_at).flat_map(|from| {
+        let mut identities = BTreeSet::new();
+        let created = transients
+            .created
+            .iter()
+            .filter(|(_, event)| *event >= from);
+        let firsts = created.filter(|(path, _)| identities.insert(transients.identity(path)));
+        Vec::from_iter(firsts.take(max).map(|&(path, event)| (event, path)))
+    });
+    let created = BTreeSet::from_iter(created).into_iter();
+    let beside_leftovers = created.map(|(event, path)| Twins {
         kill: filled_at(recording, path, event),
         twins: [event]
             .into_iter()
@@ -299,7 +309,7 @@ fn kills(recording: &Recording, level: Level) -> Vec<Twins> {
         twins: vec![exit],
         what: "a kill at the last acknowledgement".to_owned(),
     });
-    let others = beside_leftovers.take(max).chain(before_syncs.take(max));
+    let others = beside_leftovers.chain(before_syncs.take(max));
     at_exit
         .into_iter()
         .chain(at_last_line)

@@ -141,30 +141,34 @@ pub(super) fn dropped_by_restart(
         let Some(later) = Words::observed(checker, &later.map_err(Trouble::Play)?.disk)? else {
             return Ok(Some(Omission::RestartUncompared));
         };
-        if later.count < all.count {
-            return Ok(Some(Omission::RestartDrops));
-        }
+        let has_not_grown = !has_one_save && later.count == all.count && later != all;
+        let mut is_usual = later.count >= all.count
+            && (!has_not_grown
+                || some_save(checker, &saving_lines, |old, new| new.count <= old.count)?);
         for kind in WordKind::ALL {
-            let for_each_save = later.lacks_of(&all, kind).div_ceil(saves);
-            if !some_save_removes(checker, &saving_lines, kind, for_each_save)? {
-                return Ok(Some(Omission::RestartDrops));
-            }
+            let removed = later.lacks_of(&all, kind).div_ceil(saves);
+            is_usual = is_usual
+                && some_save(checker, &saving_lines, |old, new| {
+                    new.lacks_of(old, kind) >= removed
+                })?;
+        }
+        if !is_usual {
+            return Ok(Some(Omission::RestartDrops));
         }
     }
     Ok(None)
 }
 
-/// Whether a save of the first run removes at least `count` such words, as an update or a deletion does.
-fn some_save_removes(
+/// Whether `test` holds for the words before and after some save of the first run.
+fn some_save(
     checker: &Checker<'_>,
     saving_lines: &Range<usize>,
-    kind: WordKind,
-    count: usize,
+    test: impl Fn(&Words, &Words) -> bool,
 ) -> Result<bool, Stop> {
     let after = |line| Words::observed(checker, reference(checker, line));
     for line in saving_lines.clone() {
         let both = after(line)?.zip(after(line + 1)?);
-        if both.is_some_and(|(old, new)| new.lacks_of(&old, kind) >= count) {
+        if both.is_some_and(|(old, new)| test(&old, &new)) {
             return Ok(true);
         }
     }

@@ -225,7 +225,7 @@ impl<'a> Judge<'a, '_> {
             },
         };
         if !self.confirm(state, &mut loss, control_files)? {
-            return self.unconfirmed(&rerun, loss, control_files);
+            return self.unconfirmed(loss, control_files);
         }
         Ok(Outcome::Harmed(Box::new(Harmed {
             loss,
@@ -410,21 +410,9 @@ impl<'a> Judge<'a, '_> {
             || !view(self.checker, &state.after)?.has_data_of(&view(self.checker, &state.before)?))
     }
 
-    /// A racy recovery loses data only sometimes. Chance explains a loss only if the controls vary too,
-    /// or if the run has saved as much as they have, with other values.
-    fn unconfirmed(
-        &mut self,
-        rerun: &Rerun,
-        loss: Loss,
-        control_files: &SimFs,
-    ) -> Result<Outcome, Stop> {
+    /// A racy recovery loses data only sometimes. Chance explains a loss only if the controls vary too.
+    fn unconfirmed(&mut self, loss: Loss, control_files: &SimFs) -> Result<Outcome, Stop> {
         let control = self.control(control_files, /* round */ 0)?;
-        let added = |saves: &Saves| saves.end.view.lines_added_to(&saves.start);
-        let saves_less =
-            comparable(rerun, &control).any(|(_, ours, theirs)| added(ours) < added(theirs));
-        if loss.harm == Harm::Lost && !saves_less {
-            return Ok(Outcome::Unlike);
-        }
         for round in 1..ROUNDS {
             let again = self.control(control_files, round)?;
             if again.failure().is_some()

@@ -2,7 +2,8 @@
 //!
 //! A run of the program costs much more than a check. So these are only kills, and crashes that tear
 //! one operation and keep all earlier ones. Crashes that leave the same kind of files have the same
-//! [`Signature`], and only the first is taken. Some more kills follow if the program has temporary files.
+//! [`Signature`], and only the first is taken. A kill that leaves a new file is taken again after the first save,
+//! when there is data to lose. Some more kills follow if the program has temporary files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -12,6 +13,7 @@ use afterimage_disk::explain::{CrashSpec, EventEffect};
 use afterimage_disk::recording::{By, Outline, role};
 
 use super::leftovers::{Files, Leftover, files_of, leftovers};
+use super::rerun::after_lines;
 use super::transient::{Identity, Transients};
 use crate::faults::{Moment, moment, moments};
 use crate::recording::{Op, Recording};
@@ -94,11 +96,12 @@ impl Sampled {
     }
 }
 
-/// Whether an operation is among the first of its kind, or the last.
+/// Whether an operation is among the first of its kind, the last, or the first that follows a save.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Phase {
     Early,
     Late,
+    AfterSave,
 }
 
 /// Crashes with the same signature are taken to have the same effect on the next run.
@@ -111,6 +114,7 @@ struct Signature {
     end_of_log: Option<(Tear, Phase)>,
     /// In a log that has its full length from the start, an overwrite may leave half a record.
     follows_overwrite: bool,
+    follows_save: bool,
 }
 
 impl Signature {
@@ -135,6 +139,7 @@ impl Signature {
             is_kill: state.tear == Tear::None,
             end_of_log,
             follows_overwrite,
+            follows_save: phase == Phase::AfterSave,
         }
     }
 }
@@ -166,7 +171,7 @@ impl Sampler<'_> {
     /// The crashes to test, the most promising first. `saves`: the acknowledgements to kill at,
     /// counted from 1.
     pub fn sample(&self, saves: &[usize]) -> io::Result<Vec<Sampled>> {
-        let mut interrupted = self.interrupted_operations()?;
+        let mut interrupted = self.interrupted_operations(saves.first().copied())?;
         put_in_order(&mut interrupted);
         let kills = self.kills_at_acknowledgements(saves).into_iter();
         let mut all = Vec::from_iter(kills.chain(interrupted));
@@ -180,7 +185,7 @@ impl Sampler<'_> {
         Ok(all)
     }
 
-    /// Most other crashes lie in the first save, so only this run is sure to open a store with data.
+    /// No other crash is sure to be taken, or to leave all the data.
     fn at_exit(&self, crash: CrashSpec) -> io::Result<Sampled> {
         let Moment {
             disk, acknowledged, ..
@@ -268,9 +273,10 @@ impl Sampler<'_> {
         kills
     }
 
-    /// One crash for each signature, in the order of the events.
-    fn interrupted_operations(&self) -> io::Result<Vec<Sampled>> {
-        let operations = self.operations();
+    /// One crash for each signature, in the order of the events. `first_save`: its acknowledgement, from 1.
+    fn interrupted_operations(&self, first_save: Option<usize>) -> io::Result<Vec<Sampled>> {
+        let saved_at = first_save.map(|line| after_lines(self.recording)[line - 1]);
+        let operations = self.operations(saved_at.unwrap_or(usize::MAX));
         let around = operations.keys().flat_map(|event| [*event, event + 1]);
         let mut signatures = BTreeSet::new();
         let mut chosen = Vec::new();
@@ -281,6 +287,10 @@ impl Sampler<'_> {
                 && let Some(phase) = operations.get(&before.at)
             {
                 let states = self.crashes_between(&before, &after).into_iter();
+                let states = states.filter(|state| {
+                    let leaves_new_file = state.leftovers.iter().any(|(_, how)| how.is_new());
+                    *phase != Phase::AfterSave || state.tear == Tear::None && leaves_new_file
+                });
                 let is_write = matches!(self.recording.events[before.at].op, Op::Write { .. });
                 let is_overwrite = is_write && self.outline.steps[before.at].in_place;
                 chosen.extend(states.filter(|state| {
@@ -292,8 +302,9 @@ impl Sampler<'_> {
         Ok(chosen)
     }
 
-    /// The events to interrupt: the first operation of each kind, and some more appends.
-    fn operations(&self) -> BTreeMap<usize, Phase> {
+    /// The events to interrupt: the first operation of each kind, the first from the event `saved_at` on that
+    /// has a transient entry beside it, and some more appends.
+    fn operations(&self, saved_at: usize) -> BTreeMap<usize, Phase> {
         let mut kinds: BTreeMap<OperationKind, Vec<usize>> = BTreeMap::new();
         let mut existing: BTreeMap<Identity, &str> = BTreeMap::new();
         let mut created = self.transients.created.iter().peekable();
@@ -317,6 +328,9 @@ impl Sampler<'_> {
                 early_count = APPENDS_AT_EACH_END;
                 let late = events.iter().rev().take(APPENDS_AT_EACH_END);
                 chosen.extend(late.map(|event| (*event, Phase::Late)));
+            } else if !kind.beside.is_empty() {
+                let next = events.iter().find(|event| **event >= saved_at);
+                chosen.extend(next.map(|event| (*event, Phase::AfterSave)));
             }
             let early = events.iter().take(early_count);
             chosen.extend(early.map(|event| (*event, Phase::Early)));

@@ -253,7 +253,14 @@ fn a_count_does_not_hide_that_a_store_forgets_its_records() {
         let (text, _) = test(&adding(load, new_key, saves), observe, 3);
         assert_has(&text, &["removes more data"]);
     }
-    test(&adding(loads, new_key, "1 2"), observe, 0);
+    let drops_a_number = "all=$(grep -so '1[0-9]\\{9\\}' db | head -n -1)";
+    let shows_a_sum = "--observe 'cat db 2> /dev/null | cksum; cat db 2> /dev/null; true'";
+    test(
+        &adding(drops_a_number, "1$(date +%N)", "1 2 3"),
+        shows_a_sum,
+        3,
+    );
+    test(&adding(loads, new_key, "1 2"), shows_a_sum, 0);
     test(&adding(loads, new_key, "1"), observe, 0);
 }
 

@@ -264,7 +264,8 @@ fn random_data_is_no_loss() {
     let count = "$(echo >> ${0%/*}/runs/n; wc -l < ${0%/*}/runs/n)";
     for (usual, other, unlucky_runs, status) in [
         ("$(date +%N)", "-$(date +%N)", 1000, 0),
-        ("heads", "tails", 7, 0),
+        // A race would look the same.
+        ("heads", "tails", 7, 3),
         // No chance explains this.
         ("heads", "tails", 1000, 1),
     ] {
@@ -273,6 +274,21 @@ fn random_data_is_no_loss() {
         let shell = shell("cat log", &format!("{pick}; {save}"));
         shell.run_expecting("mkdir runs", 0);
         test(&shell, &options, status);
+    }
+}
+
+#[test]
+fn a_leftover_is_tried_once_there_is_data_to_lose() {
+    require!(recorder());
+    let check = "for key in $(cat $2); do grep -qx $key $1/db || exit; done";
+    let save = "key=id$(date +%N); { cat db || :; echo $key; } > t; sync t; mv t db; sync .";
+    for (recovery, status) in [(": > db; sync db", 1), ("rm t", 0)] {
+        let start = format!("if [ -e t ]; then {recovery}; fi");
+        let program = format!("{start}; for i in 1 2; do {save}; echo $key; done");
+        let shell = shell("cat db 2> /dev/null; true", &program);
+        shell.script("check", &format!("#!/bin/sh\n{check}\n"));
+        test(&shell, OBSERVE, status);
+        test(&shell, "--check ./check", status);
     }
 }
 

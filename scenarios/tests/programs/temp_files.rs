@@ -246,6 +246,6 @@ fn a_temporary_file_with_contents_is_put_back_or_named() {
     }
     let medium = "printf %5000s > $lock";
     test(OBSERVE, medium, "rm $lock", 0);
-    let reads_it = format!("[ ! -s $lock ] || {RUNNING}; {medium}");
+    let reads_it = format!("lock=$TMPDIR/app3; [ ! -s $lock ] || {RUNNING}; {medium}");
     assert_no_restart(&test(OBSERVE, &reads_it, "rm $lock", 1), "$TMPDIR/app");
 }
