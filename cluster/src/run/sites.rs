@@ -99,7 +99,7 @@ impl Sites {
         match (op.kind, target, site) {
             (OpKind::SyncAll, ..) => pending.retain(|(id, ..), _| *id != node),
             (OpKind::Sync | OpKind::SyncDir, Some(synced), _) => {
-                _ = pending.remove(&(node, synced))
+                _ = pending.remove(&(node, synced));
             }
             (_, Some(target), Some(site)) => {
                 let by_site = pending.entry((node, target)).or_default();
