@@ -254,7 +254,8 @@ fn a_count_does_not_hide_that_a_store_forgets_its_records() {
         assert_has(&text, &["removes more data"]);
     }
     let drops_a_number = "all=$(grep -so '1[0-9]\\{9\\}' db | head -n -1)";
-    let shows_a_sum = "--observe 'cat db 2> /dev/null | cksum; cat db 2> /dev/null; true'";
+    let shows_a_sum =
+        "--observe 'echo sum and size $(cat db 2> /dev/null | cksum); cat db 2> /dev/null; true'";
     test(
         &adding(drops_a_number, "1$(date +%N)", "1 2 3"),
         shows_a_sum,
