@@ -5,7 +5,7 @@ each number when the store has promised that the transaction is durable. `DRIVER
 answers lines `DIR<TAB>ACKS`: what a crash left must be the state after the last printed
 transaction, or after the one that was under way, and the store must go on working.
 
-`DRIVER resume MODE COUNT` is `run` for `--faults`, which restarts the program: it commits the COUNT
+`DRIVER resume MODE COUNT` is `run` for tests that restart the program: it commits the COUNT
 transactions that follow those in the store. At an error it exits at once, without closing.
 """
 
