@@ -86,7 +86,7 @@ pub(crate) struct Tracker {
     /// The latest creation of each path.
     created: BTreeMap<PathBuf, Creation>,
     removed: BTreeMap<PathBuf, History>,
-    /// Those of the files whose bytes were wanted.
+    /// The roles for which a file has had the larger limit, [`FIRST_KEPT_LEN_MAX`].
     roles: BTreeSet<String>,
 }
 
@@ -274,19 +274,23 @@ pub(crate) fn kills(recording: &Recording) -> Vec<Kill> {
         .position(|event| event.op.is_print());
     let mut kills = Vec::new();
     while let Some(first) = wanted.first() {
-        // In the first save, there may be no data to lose yet.
+        // The first save may have no data to lose yet, so a file that comes again is also left after that save.
         let mut lifetimes = first.lifetimes.iter();
         let with_data = lifetimes.find(|life| first_line.is_some_and(|line| life.to > line));
-        let Lifetime { from, to } = *with_data.unwrap_or(&first.lifetimes[0]);
-        let acknowledgement = (from..to).find(|event| recording.events[*event].op.is_print());
-        let event = acknowledgement.unwrap_or(from);
-        wanted.retain(|candidate| !is_left(candidate, event));
-        let left = all.iter().filter(|candidate| is_left(candidate, event));
-        kills.push(Kill {
-            at: event + 1,
-            files: Vec::from_iter(left.clone().filter_map(|left| left.file.clone())),
-            names: Vec::from_iter(left.map(|left| left.name.clone())),
-        });
+        let lifetimes = [&first.lifetimes[0]].into_iter().chain(with_data);
+        let events = BTreeSet::from_iter(lifetimes.map(|&Lifetime { from, to }| {
+            let acknowledgement = (from..to).find(|event| recording.events[*event].op.is_print());
+            acknowledgement.unwrap_or(from)
+        }));
+        for event in events {
+            wanted.retain(|candidate| !is_left(candidate, event));
+            let left = all.iter().filter(|candidate| is_left(candidate, event));
+            kills.push(Kill {
+                at: event + 1,
+                files: Vec::from_iter(left.clone().filter_map(|left| left.file.clone())),
+                names: Vec::from_iter(left.map(|left| left.name.clone())),
+            });
+        }
     }
     kills
 }

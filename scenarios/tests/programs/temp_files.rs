@@ -225,6 +225,17 @@ fn an_editor_may_refuse_its_own_draft_but_not_skip_the_save() {
 }
 
 #[test]
+fn a_file_of_each_save_is_left_in_the_first_save_and_after_it() {
+    require!(recorder());
+    for saves in [0, 1] {
+        let refuses = format!("[ ! -e $lock ] || [ $(grep -c new log) != {saves} ] || {RUNNING}");
+        let draft = "echo draft > $lock; : > mark; rm $lock mark";
+        let begin = format!("{refuses}; {draft}; {REPLACE}; echo saved; {draft}");
+        assert_no_restart(&test(OBSERVE, &begin, ":", 1), "$TMPDIR/app");
+    }
+}
+
+#[test]
 fn a_temporary_file_with_contents_is_put_back_or_named() {
     require!(recorder());
     let publish = "echo step > $lock.$$; mv $lock.$$ $lock";
