@@ -227,7 +227,7 @@ pub(crate) enum Omission {
     )]
     UnknownTempFiles(String),
     #[error(
-        "saving after a kill that leaves {0}: the next run uses that name too, and the recording does not keep the \
+        "saving after a kill that leaves {0}: the next run may use that name too, and the recording does not keep the \
          contents of a temporary file over 256 KiB. Give the file a random name, or keep it in the tested directory"
     )]
     UnknownFixedTempFiles(String),
@@ -249,7 +249,7 @@ pub(crate) enum Omission {
     )]
     LaterSavesDiffer,
     #[error(
-        "saving after a crash: a next run has gone wrong as no run without the crash has ({0}), but not each time. \
+        "saving after a crash: the run after the crash goes wrong ({0}), but not each time, and no run without the crash does. \
          Look for a race in the recovery, or make the workload repeatable"
     )]
     UnsteadyLoss(String),

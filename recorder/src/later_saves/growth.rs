@@ -26,7 +26,7 @@ struct Words {
     hashes: BTreeMap<(WordKind, u64), usize>,
 }
 
-/// A store that replaces a count or a checksum at each save has no excuse for losing a name.
+/// The kinds are counted apart, so that a count or a checksum that each save replaces does not excuse a lost record.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum WordKind {
     /// Decimal or hexadecimal.
@@ -87,7 +87,7 @@ impl Words {
         self.count > early.count && 2 * gone.iter().sum::<usize>() <= early.count
     }
 
-    /// The number of words of this kind that have gone since `earlier`.
+    /// The number of words of this kind that `earlier` has and `self` lacks.
     fn lacks_of(&self, earlier: &Words, kind: WordKind) -> usize {
         let of_kind = earlier.hashes.range((kind, 0)..=(kind, u64::MAX));
         let ours = |key| self.hashes.get(key).copied().unwrap_or(0);
