@@ -1,7 +1,7 @@
 #![doc = include_str!("../README.md")]
-// Elsewhere a cluster file is only read, and reports of other machines are merged.
+// Elsewhere a cluster file is only read, and reports of other machines are merged. Some of `file` serves only `compose`.
 #![cfg_attr(
-    not(all(target_os = "linux", target_arch = "x86_64")),
+    not(all(target_os = "linux", target_arch = "x86_64", feature = "compose")),
     allow(dead_code, unused_imports)
 )]
 
@@ -14,6 +14,7 @@ mod known;
 
 mod file;
 
+#[cfg(feature = "compose")]
 mod compose;
 
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
@@ -35,6 +36,7 @@ mod shrink;
 
 mod subject;
 
+#[cfg(feature = "compose")]
 pub use compose::{ComposeOptions, Converted, convert_compose};
 pub use explain::telling_time;
 pub use file::{ClusterFile, DEFAULT_DATA_DIR, NODES_MAX};

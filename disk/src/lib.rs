@@ -31,6 +31,7 @@ pub mod panics;
 pub mod parallel;
 pub mod real_io;
 pub mod recording;
+pub mod regressions;
 pub mod rng;
 pub mod shard;
 #[cfg(unix)]

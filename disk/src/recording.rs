@@ -47,7 +47,7 @@ pub(crate) use names::{Paths, relative};
 pub use origin::{Origin, UNKNOWN_CALLER};
 pub use outline::{Outline, OutlineStep, role};
 pub use play::{Player, SyncScope, finished, prepare};
-pub use stacks::{Stacks, on_behalf_of};
+pub use stacks::{Stacks, on_behalf_of, own_stack, set_requester, user_frame};
 pub use tape::Tape;
 pub use words::{named, quoted, short};
 

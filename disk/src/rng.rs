@@ -155,6 +155,8 @@ pub fn hash(parts: &[u64]) -> u64 {
         [a, b, c] => hash_array([a, b, c]),
         [a, b, c, d] => hash_array([a, b, c, d]),
         [a, b, c, d, e] => hash_array([a, b, c, d, e]),
+        [a, b, c, d, e, f] => hash_array([a, b, c, d, e, f]),
+        [a, b, c, d, e, f, g] => hash_array([a, b, c, d, e, f, g]),
         _ => hash_slice(parts),
     }
 }
@@ -193,7 +195,7 @@ mod tests {
 
     #[test]
     fn a_hash_is_that_of_the_bytes_for_any_number_of_parts() {
-        let parts = [1, 2, u64::MAX, 4, 5 << 40, 6, 7];
+        let parts = [1, 2, u64::MAX, 4, 5 << 40, 6, 7, 8];
         for len in 0..=parts.len() {
             assert_eq!(hash(&parts[..len]), hash_slice(&parts[..len]), "{len}");
         }

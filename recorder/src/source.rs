@@ -33,7 +33,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Arc, Mutex, OnceLock};
 
-pub use afterimage_disk::explain::user_frame;
+pub use afterimage_disk::recording::user_frame;
 pub use atomics::atomic_offsets;
 
 use crate::lock;

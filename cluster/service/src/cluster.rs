@@ -8,6 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use afterimage_disk::disk::Profile;
+use afterimage_disk::regressions;
 use afterimage_history::Isolation;
 use afterimage_sim::Fault;
 use toml::Value;
@@ -321,9 +322,9 @@ impl Cluster<'_> {
     pub fn run(&self) -> Outcome {
         let source = Location::caller().file().as_ref();
         self.simulate(|search| {
-            let beside_test = || Regressions::beside(source, search.test);
-            let regressions = (self.regression_dir.clone()).map_or_else(beside_test, Regressions);
-            search.run(regressions, &Budget::from_environment(self.seeds)?)
+            let dir = self.regression_dir.clone();
+            let dir = dir.unwrap_or_else(|| regressions::dir_beside(source, search.test));
+            search.run(Regressions(dir), &Budget::from_environment(self.seeds)?)
         })
     }
 
@@ -351,10 +352,12 @@ impl Cluster<'_> {
                 jobs: self.jobs,
                 report_dir: self.report_dir.as_deref(),
             })?;
-            if self.trusts_panic_hooks {
-                return Ok(outcome);
-            }
-            Ok(outcome.doubting_pass(|| hidden_panics(&cluster)))
+            let hidden = || hidden_panics(&cluster);
+            Ok(if self.trusts_panic_hooks {
+                outcome.excusing("trust_panic_hooks", hidden)
+            } else {
+                outcome.doubting_pass(hidden)
+            })
         });
         match outcome {
             Ok(outcome) => outcome,

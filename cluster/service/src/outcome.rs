@@ -12,6 +12,7 @@ use afterimage_sim::explain::Explained;
 use afterimage_sim::plan::Plan;
 use afterimage_sim::report::RunReport;
 
+use crate::programs::Doubt;
 use crate::regressions::Regressions;
 
 /// The result of [`Cluster::run`](crate::Cluster::run).
@@ -56,13 +57,23 @@ impl Totals {
 }
 
 impl Outcome {
-    /// Makes a pass inconclusive if there are `reasons`.
-    pub(crate) fn doubting_pass(mut self, reasons: impl FnOnce() -> Vec<String>) -> Self {
+    /// Makes a pass inconclusive if there are `doubts`.
+    pub(crate) fn doubting_pass(mut self, doubts: impl FnOnce() -> Vec<Doubt>) -> Self {
         if matches!(self.conclusion, Conclusion::Passed)
-            && let reasons = reasons()
-            && !reasons.is_empty()
+            && let doubts = doubts()
+            && !doubts.is_empty()
         {
-            self.conclusion = Conclusion::Inconclusive(reasons);
+            let describe = |Doubt { fact, remedy }| format!("{fact}: {remedy}");
+            self.conclusion = Conclusion::Inconclusive(doubts.into_iter().map(describe).collect());
+        }
+        self
+    }
+
+    /// Has a pass name the `doubts` that the test has set aside with this `method`.
+    pub(crate) fn excusing(mut self, method: &str, doubts: impl FnOnce() -> Vec<Doubt>) -> Self {
+        if matches!(self.conclusion, Conclusion::Passed) {
+            let row = |doubt: Doubt| format!("excused   by `{method}`: {}", doubt.fact);
+            self.totals.remarks.extend(doubts().into_iter().map(row));
         }
         self
     }

@@ -145,8 +145,14 @@ impl<'a> Programs<'a> {
     }
 }
 
+/// A reason why a pass may prove nothing.
+pub struct Doubt {
+    pub fact: String,
+    pub remedy: &'static str,
+}
+
 /// Says for each program of the cluster why a panic in it could stay unseen, if one could.
-pub fn hidden_panics(cluster: &afterimage_cluster::Cluster) -> Vec<String> {
+pub fn hidden_panics(cluster: &afterimage_cluster::Cluster) -> Vec<Doubt> {
     let binaries = (cluster.file.commands.iter()).filter(|command| !command.env.contains_key(ROLE));
     let paths = binaries.flat_map(|command| {
         let named = command.named_paths(&cluster.source.dir).into_iter();
@@ -154,23 +160,22 @@ pub fn hidden_panics(cluster: &afterimage_cluster::Cluster) -> Vec<String> {
         let meant = named.filter(|(word, _)| *word == command.args[0] || word.contains('/'));
         meant.map(|(_, path)| path)
     });
-    let doubt = |path: PathBuf| match panics::may_set_hook(&path) {
-        Ok(false) => None,
-        Ok(true) => Some(format!(
-            "{} can set a panic hook, which could hide the panic of a task or a thread: run its \
-             `main` with `nodes`, or call `trust_panic_hooks` if the hook calls the standard one",
-            path.display()
-        )),
-        Err(why) => Some(format!(
-            "cannot see whether {} sets a panic hook: {why}",
-            path.display()
-        )),
+    let doubt = |path: PathBuf| {
+        let file = path.display();
+        let fact = match panics::may_set_hook(&path) {
+            Ok(false) => return None,
+            Ok(true) => format!(
+                "{file} can set a panic hook, which could hide the panic of a task or a thread"
+            ),
+            Err(why) => format!("cannot see whether {file} sets a panic hook ({why})"),
+        };
+        let remedy = "run its `main` with `nodes`, or call `trust_panic_hooks` if the hook calls the standard one";
+        Some(Doubt { fact, remedy })
     };
     let files = BTreeSet::from_iter(paths.filter(|path| path.is_file()));
-    let of_test = cfg!(target_feature = "crt-static").then(|| {
-        "a panic hook could hide a panic in a test that is linked statically: link it dynamically, \
-         or call `trust_panic_hooks` if each hook calls the standard one"
-            .to_owned()
+    let of_test = cfg!(target_feature = "crt-static").then(|| Doubt {
+        fact: "a panic hook could hide a panic in a test that is linked statically".to_owned(),
+        remedy: "link it dynamically, or call `trust_panic_hooks` if each hook calls the standard one",
     });
     files.into_iter().filter_map(doubt).chain(of_test).collect()
 }

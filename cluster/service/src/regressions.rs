@@ -1,8 +1,7 @@
 //! Keeps the shrunk plans of a test's failures beside its source file, as seed files.
 
-use std::env;
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use afterimage_sim::plan::seed_file::Expectation;
 use afterimage_sim::plan::{Plan, SeedFile};
@@ -20,19 +19,6 @@ pub struct Regression {
 }
 
 impl Regressions {
-    /// Such as `tests/kv.regressions/survives` for the test `survives` in `tests/kv.rs`.
-    ///
-    /// The compiler names a source file from the root of the workspace, but a test runs in its package. Where the
-    /// source is absent, as in an archive of nextest, the directory is taken to be below the package.
-    pub fn beside(source: &Path, test: &str) -> Self {
-        let package = env::current_dir().unwrap_or_default();
-        let found = (package.ancestors().map(|dir| dir.join(source))).find(|path| path.is_file());
-        let source = found.as_deref().unwrap_or(source);
-        let source = source.strip_prefix(&package).unwrap_or(source);
-        let dir = source.with_extension("regressions");
-        Regressions(dir.join(test.replace("::", "-")))
-    }
-
     /// A file that can't be read is an error, because its bug might be back.
     pub fn load(&self) -> Result<Vec<Regression>, String> {
         if (self.0.symlink_metadata()).is_err_and(|error| error.kind() == ErrorKind::NotFound) {

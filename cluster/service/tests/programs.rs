@@ -167,7 +167,9 @@ fn a_binary_is_a_node() {
     let parts = ["n1 has panicked at", "journal.rs:", "Input/output error"];
     assert_has(outcome.expect_violation(), &parts);
     let trusting = cluster.trust_panic_hooks();
-    trusting.run_plan(&plan(POWER_CUT)).assert();
+    let outcome = trusting.run_plan(&plan(POWER_CUT));
+    outcome.assert();
+    assert_has(&outcome, &["excused   by `trust_panic_hooks`", &binary]);
 }
 
 #[test]

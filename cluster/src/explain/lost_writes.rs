@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use afterimage_disk::diagnostic::safe_line;
 use afterimage_disk::disk::{CrashReport, SyncTarget};
-use afterimage_disk::explain::user_frame;
+use afterimage_disk::recording::user_frame;
 use afterimage_disk::recording::{Origin, UNKNOWN_CALLER};
 use afterimage_sim::execute::Runner;
 use afterimage_sim::explain::Fate;

@@ -105,7 +105,6 @@ pub use outcome::{SearchOutcome, explain, resume_search, search_recording, suppr
 pub use quotes::kind_of;
 pub use remedy::{Remedy, is_named_like_a_lock};
 pub use replacement::abandoned_rewrite;
-pub use teller::user_frame;
 pub use text::{FindingsText, groups};
 pub use timeline::{CrashState, pending_before};
 

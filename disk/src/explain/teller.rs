@@ -5,7 +5,7 @@ use super::events::changes_content;
 use super::finding::Finding;
 use crate::disk::Part;
 use crate::recording::Origin;
-use crate::recording::{Frame, Op, Outline, Recording, named};
+use crate::recording::{Frame, Op, Outline, Recording, named, user_frame};
 
 /// Puts findings, and the events of their recording, into words.
 pub(super) struct Teller<'a> {
@@ -78,18 +78,6 @@ impl<'a> Teller<'a> {
         }
         states
     }
-}
-
-/// The innermost frame of the program itself, or otherwise the innermost one that names its function
-/// without a line, as in `sqlite3_step in libsqlite3.so.0`.
-pub fn user_frame(frames: &[Frame]) -> Option<&Frame> {
-    let own = frames.iter().find(|frame| !frame.library);
-    let is_name = |place: &str| {
-        place
-            .split_once(" in ")
-            .is_some_and(|(name, _)| !name.contains(':'))
-    };
-    own.or_else(|| frames.iter().find(|frame| is_name(&frame.place)))
 }
 
 /// The [`user_frame`] of an event, if its stack was recorded.

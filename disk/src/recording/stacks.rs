@@ -13,6 +13,12 @@ const DEPTH_MAX: usize = 100;
 
 thread_local! {
     static BEHALF: RefCell<Option<Vec<usize>>> = const { RefCell::new(None) };
+    static REQUESTER: RefCell<Vec<usize>> = const { RefCell::new(Vec::new()) };
+}
+
+/// For a thread of a pool: its stacks go on in this one, which has asked for its present job.
+pub fn set_requester(stack: Vec<usize>) {
+    REQUESTER.set(stack);
 }
 
 /// Runs `work` for another process of this program. Its return addresses, as they are in this
@@ -39,7 +45,9 @@ impl Stacks {
     /// looked up later, which takes longer.
     pub fn capture(&mut self) -> u32 {
         let foreign = BEHALF.try_with(|stack| stack.borrow().clone());
-        let stack = foreign.ok().flatten().unwrap_or_else(own_stack);
+        let mut stack = foreign.ok().flatten().unwrap_or_else(own_stack);
+        let requester = REQUESTER.try_with(|stack| stack.borrow().clone());
+        stack.extend(requester.unwrap_or_default());
         let next = self.numbers.len() as u32;
         *self.numbers.entry(stack).or_insert(next)
     }
@@ -62,7 +70,8 @@ impl Stacks {
     }
 }
 
-fn own_stack() -> Vec<usize> {
+/// The return addresses of the calling thread, the innermost first.
+pub fn own_stack() -> Vec<usize> {
     let mut stack = Vec::new();
     backtrace::trace(|frame| {
         let address = frame.ip() as usize;
@@ -134,6 +143,18 @@ fn frames(ip: usize) -> Vec<Frame> {
         frames.push(frame);
     });
     frames
+}
+
+/// The innermost frame of the program itself, or otherwise the innermost one that names its function
+/// without a line, as in `sqlite3_step in libsqlite3.so.0`.
+pub fn user_frame(frames: &[Frame]) -> Option<&Frame> {
+    let own = frames.iter().find(|frame| !frame.library);
+    let is_name = |place: &str| {
+        place
+            .split_once(" in ")
+            .is_some_and(|(name, _)| !name.contains(':'))
+    };
+    own.or_else(|| frames.iter().find(|frame| is_name(&frame.place)))
 }
 
 #[cfg(test)]

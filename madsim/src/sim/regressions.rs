@@ -3,8 +3,9 @@
 
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
-use std::{env, fs, thread};
+use std::{fs, thread};
 
+use afterimage_disk::regressions::dir_beside;
 use serde::{Deserialize, Serialize};
 
 use super::plan::Plan;
@@ -40,21 +41,12 @@ struct RegressionFile {
 }
 
 impl Regressions {
-    /// Such as `tests/kv.regressions/survives` for the test `survives` in `tests/kv.rs`. Must be called on the
-    /// test's thread, which has the test's name.
-    ///
-    /// The compiler names a source file from the root of the workspace, but a test runs in its package. Where the
-    /// source is absent, as in an archive of nextest, the directory is taken to be below the package.
+    /// Must be called on the test's thread, which has the test's name.
     pub fn beside(source: &Path) -> Self {
-        let package = env::current_dir().unwrap_or_default();
-        let found = (package.ancestors().map(|dir| dir.join(source))).find(|path| path.is_file());
-        let source = found.as_deref().unwrap_or(source);
-        let source = source.strip_prefix(&package).unwrap_or(source);
-        let test = thread::current()
-            .name()
-            .unwrap_or("main")
-            .replace("::", "-");
-        Regressions(source.with_extension("regressions").join(test))
+        Regressions(dir_beside(
+            source,
+            thread::current().name().unwrap_or("main"),
+        ))
     }
 
     /// A file that can't be read is an error, because its bug might be back. Hidden files belong to other tools.
