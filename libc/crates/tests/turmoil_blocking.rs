@@ -126,6 +126,38 @@ fn concurrent_syncs_end_at_the_same_times_in_each_run() {
 }
 
 #[test]
+fn a_loss_names_the_line_that_has_asked_for_it() {
+    let _mount = mount("/sim").allow_threads();
+    let line = line!();
+    let wal = |round| async move { fs::write(format!("/sim/wal{round}"), "x").await };
+    let index = |round| async move { fs::write(format!("/sim/index{round}"), "x").await };
+    let own = |round| move || std::fs::write(format!("/sim/own{round}"), "x");
+    let (mut sim, disk) = (turmoil::Builder::new().build(), HostDisk::new(1));
+    let software = move || async move {
+        // The first round starts the pool's threads, and the others wake them.
+        for round in 0..8 {
+            spawn_blocking(|| ());
+            let tasks = [spawn_local(wal(round)), spawn_local(index(round))];
+            for task in tasks.into_iter().chain([spawn_blocking(own(round))]) {
+                task.await??;
+            }
+        }
+        std::future::pending().await
+    };
+    sim.host("a", disk.host(software));
+    steps(&mut sim, 2);
+    sim.crash("a");
+    let losses = disk.losses();
+    for (name, line) in ["wal", "index", "own"].into_iter().zip(line + 1..) {
+        let has_name = |row: &&String| row.split("  at ").next().unwrap().contains(name);
+        let rows = Vec::from_iter(losses.iter().filter(has_name));
+        let place = format!("turmoil_blocking.rs:{line}");
+        assert!(rows.len() > 2, "{losses:#?}");
+        assert!(rows.iter().all(|row| row.ends_with(&place)), "{rows:#?}");
+    }
+}
+
+#[test]
 fn syncs_keep_the_clock_of_the_host_in_step_with_the_simulation() {
     let _mount = mount("/sim").allow_threads().allow_unfired_faults();
     for step_ms in [1, 4] {

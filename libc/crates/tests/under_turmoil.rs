@@ -122,7 +122,7 @@ fn tokio_fs_needs_threads_to_be_allowed() {
 }
 
 #[test]
-fn tokio_fs_loses_the_same_writes_of_an_unknown_caller_each_time() {
+fn tokio_fs_loses_the_same_writes_each_time() {
     let _mount = mount("/sim").allow_threads();
     let run = || {
         let (mut sim, disk) = (turmoil::Builder::new().build(), HostDisk::new(3));
@@ -140,7 +140,7 @@ fn tokio_fs_loses_the_same_writes_of_an_unknown_caller_each_time() {
     };
     let first = run();
     for row in &first.0 {
-        assert!(row.contains("at an unknown caller"), "{first:#?}");
+        assert!(row.contains("under_turmoil.rs:"), "{first:#?}");
     }
     assert!(!first.0.is_empty());
     (0..20).for_each(|_| assert_eq!(run(), first));

@@ -23,7 +23,7 @@ use super::call::{
 use super::descriptors;
 use super::node::{self, Inheritance};
 use super::route::{get_errno, route, set_errno};
-use super::threads;
+use super::{threads, turns};
 
 type Text = *const c_char;
 type Any = *mut c_void;
@@ -406,6 +406,9 @@ polls! {
 unsafe extern "C" fn syscall(number: c_long, mut rest: ...) -> c_long {
     // SAFETY: glibc's own `syscall` reads all six too, the last one from its caller's stack.
     let args: [usize; 6] = std::array::from_fn(|_| unsafe { rest.next_arg() });
+    if number == SYS_futex && args[1] as c_int & FUTEX_CMD_MASK == FUTEX_WAKE {
+        turns::note_wake_up();
+    }
     match unsafe { Call::of_system(number, args) }.and_then(|call| route(&call)) {
         Some(result) => with_errno(result) as c_long,
         None => unsafe { real_syscall(number, args) },
@@ -440,6 +443,7 @@ unsafe extern "C" fn pthread_create(thread: Any, options: Any, start: Start, arg
         inheritance.accept();
         unsafe { start(arg) }
     }
+    turns::note_wake_up();
     let mut roomier = unsafe { with_room_for_hooks(options.cast()) };
     let options = roomier
         .as_mut()

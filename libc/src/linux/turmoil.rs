@@ -68,7 +68,8 @@ impl Mount {
 /// ```
 ///
 /// If the test panics, the disk prints what its last power cuts lost. The mount fails a test in which no
-/// disk has met an I/O error, or was read after a crash: by its host, or through [`HostDisk::fs`].
+/// disk has met an I/O error, or was read after a crash: by its host, or through [`HostDisk::fs`] or
+/// [`HostDisk::losses`].
 #[derive(Clone)]
 pub struct HostDisk(Rc<RefCell<Host>>);
 
@@ -164,7 +165,9 @@ impl HostDisk {
 
     /// Each lost change so far, with the source line of its operation.
     pub fn losses(&self) -> Vec<String> {
-        self.0.borrow().losses()
+        let host = self.0.borrow();
+        host.note_read();
+        host.losses()
     }
 }
 

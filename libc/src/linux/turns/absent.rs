@@ -10,6 +10,8 @@ impl Busy {
     pub fn join(self) {}
 }
 
+pub(super) fn note_wake_up() {}
+
 pub(super) fn take(_is_sync: bool) -> bool {
     false
 }

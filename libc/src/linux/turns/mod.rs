@@ -4,18 +4,23 @@
 //! no power cut would come there. So each call of such a task waits until all other threads of the simulation
 //! sleep. Then the waiting call with the first [`Need`] is served, and among equals that of the oldest task.
 
+mod requests;
+
 use std::cell::RefCell;
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
+use afterimage_disk::recording::set_requester;
 use afterimage_disk::rng::{SimRng, hash};
 use tokio::runtime::{self, Handle};
 use tokio::task;
 
+use self::requests::Requests;
 use super::lock;
 use super::node::POLLING_CPU_TIME;
+use super::route::{is_observed, unobserved};
 use super::task::Task;
 
 /// As under madsim.
@@ -40,6 +45,7 @@ pub(super) struct Turns {
     busy: AtomicUsize,
     state: Mutex<State>,
     changed: Condvar,
+    requests: Requests,
 }
 
 #[derive(Default)]
@@ -80,7 +86,9 @@ enum Need {
 
 impl Turns {
     fn current() -> Option<Arc<Turns>> {
-        TURNS.try_with(|turns| turns.borrow().clone()).ok()?
+        TURNS
+            .try_with(|turns| turns.try_borrow().ok()?.clone())
+            .ok()?
     }
 
     /// For the thread that runs turmoil.
@@ -93,6 +101,7 @@ impl Turns {
                 busy: AtomicUsize::new(0),
                 state: Mutex::default(),
                 changed: Condvar::new(),
+                requests: Requests::new(),
             });
             TURNS.set(Some(turns.clone()));
             turns
@@ -273,6 +282,16 @@ impl Drop for Busy {
     }
 }
 
+/// The caller is about to wake or to start a thread.
+pub(super) fn note_wake_up() {
+    if is_observed()
+        && let Some(turns) = Turns::current()
+        && turns.simulation == Task::current()
+    {
+        unobserved(|| turns.requests.note_wake_up());
+    }
+}
+
 /// Holds a file call until its turn. False if the caller is no blocking task of a host.
 pub(super) fn take(is_sync: bool) -> bool {
     let Some(turns) = Turns::current() else {
@@ -285,6 +304,7 @@ pub(super) fn take(is_sync: bool) -> bool {
         return false;
     }
     turns.wait(&host, task, 0);
+    set_requester(turns.requests.stack_of(task).unwrap_or_default());
     // Drawn only now, since the calls arrive in any order.
     if is_sync && let Some(latency_ms) = turns.draw_latency_ms(host.id()) {
         turns.wait(&host, task, latency_ms);
