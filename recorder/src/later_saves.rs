@@ -42,6 +42,7 @@ use crate::recording::Recording;
 use crate::recovery::Recovery;
 use crate::report::{LaterSaveReport, add_new};
 use crate::resume::Pass;
+use crate::temp_files::Kill;
 use crate::tmpdir;
 use growth::dropped_by_restart;
 use judge::{Judge, Outcome, Runs};
@@ -345,6 +346,7 @@ impl<'a, 'c> LaterSaveTest<'a, 'c> {
             && tested.failed.is_none()
         {
             let (mut gaps, known) = (BTreeSet::new(), self.checker.set_aside());
+            gaps.extend(state.temp_files.as_ref().and_then(Kill::gap));
             let mut acks = Vec::new();
             if let Some(run) = judge.runs.recording_after(state) {
                 acks.extend(AckTexts::only_later(self.recording, &run.recording));

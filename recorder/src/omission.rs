@@ -228,7 +228,7 @@ pub(crate) enum Omission {
     UnknownTempFiles(String),
     #[error(
         "saving after a kill that leaves {0}: the next run may use that name too, and the recording does not keep the \
-         contents of a temporary file over 256 KiB. Give the file a random name, or keep it in the tested directory"
+         contents of such a large temporary file. Give the file a random name, or keep it in the tested directory"
     )]
     UnknownFixedTempFiles(String),
     #[error(
@@ -296,7 +296,7 @@ pub(crate) enum Omission {
     #[error(
         "old data in a second run: the saves of the first run add up, but a restart after its clean exit removes more data \
          than they do. If the program should keep that data, it has a bug. If the workload updates it, let the first run do \
-         so too, or leave it out of the observer's output. If the workload starts over, make it continue, or pass --no-later-saves"
+         so too, as in a second save, or leave it out of the observer's output. If the workload starts over, make it continue, or pass --no-later-saves"
     )]
     RestartDrops,
     #[error(

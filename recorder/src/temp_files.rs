@@ -9,13 +9,14 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
+use std::fmt::Display;
 use std::fs::{self, Metadata, Permissions};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
 use afterimage_disk::explain::Remedy;
@@ -52,6 +53,10 @@ pub(crate) struct TempFile {
     gid: u32,
     /// The bytes of a file, or the target of a link. `None` for a file that is too large.
     content: Option<Vec<u8>>,
+    /// For a name that seems to vary, if the bytes of a file with a like name are unknown: a next run has removed the
+    /// file, so it does know the name.
+    #[serde(skip)]
+    is_met: Option<Arc<AtomicBool>>,
 }
 
 /// The entry is there after each of the events `from..to`, counted from 0.
@@ -156,6 +161,7 @@ impl Tracker {
             uid: status.uid(),
             gid: status.gid(),
             content,
+            is_met: None,
         };
         let earlier = self.removed.remove(path);
         let earlier =
@@ -219,6 +225,20 @@ impl Kill {
     pub fn leaves_lock(&self) -> bool {
         self.names.iter().any(|name| is_lock(name))
     }
+
+    /// The gap if a run beside these files has shown that a name of [`Omission::UnknownTempFiles`] is fixed.
+    pub fn gap(&self) -> Option<Omission> {
+        let is_met = |file: &&TempFile| {
+            (file.is_met.as_ref()).is_some_and(|is_met| is_met.load(Ordering::Relaxed))
+        };
+        let names = Vec::from_iter(self.files.iter().filter(is_met).map(TempFile::name));
+        (!names.is_empty()).then(|| Omission::UnknownFixedTempFiles(named(names.iter())))
+    }
+}
+
+/// Tells a crash from the others of its recording.
+pub(crate) fn key(crash: &impl Display, kill: Option<&Kill>) -> String {
+    format!("{crash}{}", kill.map_or("", |_| " temp"))
 }
 
 /// One temporary file, in or outside of the recording's own disk.
@@ -228,24 +248,31 @@ struct Candidate {
     lifetimes: Vec<Lifetime>,
 }
 
-/// The gaps if no kill can leave some of the temporary files as they were.
-pub(crate) fn unknown_files(recording: &Recording) -> impl Iterator<Item = Omission> + use<> {
+/// The temporary files that no kill can leave as they were: the fixed names, and the roles of those that seem to vary.
+fn unknown_names(all: &[Candidate]) -> [BTreeSet<String>; 2] {
     let (mut fixed, mut varying) = (BTreeSet::new(), BTreeSet::new());
     for Candidate {
         name,
         file,
         lifetimes,
-    } in candidates(recording)
+    } in all
     {
-        if lifetimes.is_empty() || file.is_some_and(|file| file.content.is_none()) {
-            let role = role(&name);
-            if lifetimes.len() > 1 || role == name {
-                fixed.insert(name);
+        if lifetimes.is_empty() || file.as_ref().is_some_and(|file| file.content.is_none()) {
+            let role = role(name);
+            // Only a file that is put back can show whether the next run has its name.
+            if lifetimes.len() != 1 || role == *name {
+                fixed.insert(name.clone());
             } else {
                 varying.insert(role);
             }
         }
     }
+    [fixed, varying]
+}
+
+/// The gaps of those files.
+pub(crate) fn unknown_files(recording: &Recording) -> impl Iterator<Item = Omission> + use<> {
+    let [fixed, varying] = unknown_names(&candidates(recording));
     let listed = |names: BTreeSet<String>| (!names.is_empty()).then(|| named(names.iter()));
     let fixed = listed(fixed).map(Omission::UnknownFixedTempFiles);
     (fixed.into_iter()).chain(listed(varying).map(Omission::UnknownTempFiles))
@@ -254,6 +281,10 @@ pub(crate) fn unknown_files(recording: &Recording) -> impl Iterator<Item = Omiss
 /// A few kills that together leave a temporary file of each [`role`], the likely locks first.
 pub(crate) fn kills(recording: &Recording) -> Vec<Kill> {
     let mut all = candidates(recording);
+    let [_, varying] = unknown_names(&all);
+    for file in all.iter_mut().flat_map(|candidate| &mut candidate.file) {
+        file.is_met = varying.contains(&role(&file.name())).then(Arc::default);
+    }
     all.retain(|candidate| !candidate.lifetimes.is_empty());
     let is_left = |candidate: &Candidate, event: usize| {
         let mut lifetimes = candidate.lifetimes.iter();
@@ -268,20 +299,17 @@ pub(crate) fn kills(recording: &Recording) -> Vec<Kill> {
     });
     let mut roles = BTreeSet::new();
     wanted.retain(|candidate| roles.insert(role(&candidate.name)));
-    let first_line = recording
-        .events
-        .iter()
-        .position(|event| event.op.is_print());
+    let lines = |life: &Lifetime| {
+        (life.from..life.to).filter(|event| recording.events[*event].op.is_print())
+    };
     let mut kills = Vec::new();
-    while let Some(first) = wanted.first() {
-        // The first save may have no data to lose yet, so a file that comes again is also left after that save.
-        let mut lifetimes = first.lifetimes.iter();
-        let with_data = lifetimes.find(|life| first_line.is_some_and(|line| life.to > line));
-        let lifetimes = [&first.lifetimes[0]].into_iter().chain(with_data);
-        let events = BTreeSet::from_iter(lifetimes.map(|&Lifetime { from, to }| {
-            let acknowledgement = (from..to).find(|event| recording.events[*event].op.is_print());
-            acknowledgement.unwrap_or(from)
-        }));
+    while let Some(Candidate { lifetimes, .. }) = wanted.first() {
+        // At the first time there may be no data to lose yet, and at the last nothing left to save.
+        let (first, last) = (&lifetimes[0], &lifetimes[lifetimes.len() - 1]);
+        let events = BTreeSet::from([
+            lines(first).next().unwrap_or(first.from),
+            lines(last).next_back().unwrap_or(last.from),
+        ]);
         for event in events {
             wanted.retain(|candidate| !is_left(candidate, event));
             let left = all.iter().filter(|candidate| is_left(candidate, event));
@@ -305,10 +333,7 @@ fn candidates(recording: &Recording) -> Vec<Candidate> {
     let outside = histories
         .into_iter()
         .map(|History { file, lifetimes }| Candidate {
-            name: match &file.in_tmpdir {
-                Some(rest) => format!("$TMPDIR/{}", rest.display()),
-                None => file.path.display().to_string(),
-            },
+            name: file.name(),
             file: Some(file),
             lifetimes,
         });
@@ -340,6 +365,8 @@ pub(crate) struct Restored<'a> {
     sandbox: Option<&'a Sandbox>,
     /// The new entries whose directory was there before.
     roots: Vec<PathBuf>,
+    /// The paths that have a [`TempFile::is_met`].
+    watched: Vec<(PathBuf, Arc<AtomicBool>)>,
 }
 
 impl<'a> Restored<'a> {
@@ -354,6 +381,7 @@ impl<'a> Restored<'a> {
         let mut restored = Restored {
             sandbox,
             roots: Vec::new(),
+            watched: Vec::new(),
         };
         let mut created = Vec::new();
         for file in files {
@@ -363,6 +391,7 @@ impl<'a> Restored<'a> {
                 if restored.claim(path) {
                     file.create(path)?;
                     created.push(path.clone());
+                    (restored.watched).extend(file.is_met.clone().map(|it| (path.clone(), it)));
                 }
             }
         }
@@ -404,6 +433,9 @@ impl<'a> Restored<'a> {
 
 impl Drop for Restored<'_> {
     fn drop(&mut self) {
+        for (path, is_met) in &self.watched {
+            is_met.fetch_or(path.symlink_metadata().is_err(), Ordering::Relaxed);
+        }
         for root in &self.roots {
             // The run has removed most of them.
             let _ = remove_entry(root);
@@ -415,6 +447,13 @@ impl Drop for Restored<'_> {
 }
 
 impl TempFile {
+    fn name(&self) -> String {
+        match &self.in_tmpdir {
+            Some(rest) => format!("$TMPDIR/{}", rest.display()),
+            None => self.path.display().to_string(),
+        }
+    }
+
     fn create(&self, path: &Path) -> io::Result<()> {
         fs::create_dir_all(path.parent().unwrap_or(path))?;
         let kind = FileType::from_raw_mode(self.mode);

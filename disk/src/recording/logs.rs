@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::{ControlFlow, Range};
 
-use super::{Op, Outline, Player, Recording, prepare, role};
+use super::{Event, FileId, Op, Outline, Player, Recording, prepare, role};
 use crate::disk::{Fates, Kind, Profile, SimFs};
 
 const SECTOR: u64 = 512;
+const EXTENT_BYTES: usize = 1 << 20;
 
 /// So many small appends are tried to learn whether the profile can tear one.
 const APPENDS_TRIED: usize = 3;
@@ -34,6 +36,66 @@ pub fn appends(recording: &Recording, outline: &Outline) -> BTreeSet<usize> {
     appends.map(|(index, _)| index).collect()
 }
 
+/// The events that add a record to a log which has its full length from the start. The writes to such a file follow
+/// one another through several saves, and find only zeros. Each may repeat the end of the one before, as in whole pages.
+fn appends_in_place(
+    recording: &Recording,
+    outline: &Outline,
+    profile: Profile,
+) -> io::Result<BTreeSet<usize>> {
+    let mut writes: BTreeMap<FileId, Vec<(usize, Range<u64>)>> = BTreeMap::new();
+    for (index, (event, step)) in recording.events.iter().zip(&outline.steps).enumerate() {
+        if let Op::Write {
+            file, offset, data, ..
+        } = &event.op
+            && step.in_place
+        {
+            let range = *offset..offset + data.len() as u64;
+            writes.entry(*file).or_default().push((index, range));
+        }
+    }
+    let mut appends = BTreeSet::new();
+    for writes in writes.values() {
+        let pairs = || writes.array_windows::<2>();
+        let follows = |[(_, old), (_, new)]: &[(usize, Range<u64>); 2]| {
+            (old.start..=old.end).contains(&new.start) && old.end <= new.end
+        };
+        let last_growth = pairs().rfind(|[(_, old), (_, new)]| old.end < new.end);
+        let Some([(_, old), (event, new)]) = last_growth.filter(|_| pairs().all(follows)) else {
+            continue;
+        };
+        let ends_save = |event: &Event| matches!(event.op, Op::Sync { .. } | Op::Print { .. });
+        if recording.events[writes[0].0..*event].iter().any(ends_save) {
+            let disk = disk_before(recording, profile, *event)?;
+            if has_only_zeros(&disk, &outline.steps[*event].path, old.end..new.end) {
+                appends.extend(writes.iter().map(|(event, _)| *event));
+            }
+        }
+    }
+    Ok(appends)
+}
+
+fn disk_before(recording: &Recording, profile: Profile, event: usize) -> io::Result<SimFs> {
+    let disk = prepare(recording, profile)?.fork();
+    let mut player = Player::new(recording, &disk)?;
+    (0..event).try_for_each(|earlier| player.play_event(earlier))?;
+    Ok(disk.fork())
+}
+
+fn has_only_zeros(disk: &SimFs, path: &str, range: Range<u64>) -> bool {
+    let Some(entry) = disk.entries().into_iter().find(|entry| entry.path == path) else {
+        return false;
+    };
+    let other_byte = disk.extents(entry.id, EXTENT_BYTES, |offset, bytes| {
+        let within = |at: u64| at.saturating_sub(offset).min(bytes.len() as u64) as usize;
+        match bytes[within(range.start)..within(range.end)].iter().max() {
+            Some(1..) => ControlFlow::Break(()),
+            _ => ControlFlow::Continue(()),
+        }
+    });
+    other_byte.is_continue()
+}
+
 pub struct Log {
     pub path: String,
     /// After so many events, the log has that path and all its records.
@@ -41,10 +103,11 @@ pub struct Log {
 }
 
 /// The logs that a crash can leave with half a record at their end, the last of each [`role`]. A file
-/// that is also written in place is left out: a database grows too, and says elsewhere where it ends.
+/// that is also rewritten is left out: a database grows too, and says elsewhere where it ends.
 pub fn torn_logs(recording: &Recording, profile: Profile) -> io::Result<Vec<Log>> {
     let outline = Outline::of(recording);
-    let appends = appends(recording, &outline);
+    let mut appends = appends(recording, &outline);
+    appends.extend(appends_in_place(recording, &outline, profile)?);
     let mut rewritten = BTreeSet::new();
     let mut logs = BTreeMap::new();
     let mut last_appends = BTreeMap::new();
@@ -55,7 +118,6 @@ pub fn torn_logs(recording: &Recording, profile: Profile) -> io::Result<Vec<Log>
         match &event.op {
             Op::Print { .. } => unfinished.clear(),
             Op::Sync { file, .. } => drop(unfinished.remove(file)),
-            Op::Write { file, .. } if step.in_place => drop(rewritten.insert(*file)),
             Op::Write {
                 file, offset, data, ..
             } if appends.contains(&index) => {
@@ -69,6 +131,7 @@ pub fn torn_logs(recording: &Recording, profile: Profile) -> io::Result<Vec<Log>
                 let bytes = recording.bytes_in_memory(data).unwrap_or_default();
                 unfinished.extend((!bytes.ends_with(b"\n")).then_some(*file));
             }
+            Op::Write { file, .. } if step.in_place => drop(rewritten.insert(*file)),
             _ => (),
         }
     }

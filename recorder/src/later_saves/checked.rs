@@ -4,7 +4,7 @@
 //! *twins* of its kill pass, which have the same data, or if syncs alone make the check pass. Any other failure
 //! makes the test blind.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use afterimage_disk::explain::{self, CrashSpec, FindingKind};
@@ -13,7 +13,7 @@ use afterimage_disk::recording::{Outline, role};
 
 use super::growth::starts_over;
 use super::later_check::{LaterCheck, LaterLines};
-use super::rerun::{Rerunner, after_lines, executor_of};
+use super::rerun::{Rerunner, executor_of};
 use super::restarts::{filled_at, runnable};
 use super::search::{NewSaves, search_saves};
 use super::transient::Transients;
@@ -22,18 +22,19 @@ use crate::capture::acks::AckTexts;
 use crate::check::{Cache, Check, Checker, Checking, Executor, NextRun, Trouble};
 use crate::faults::moment;
 use crate::omission::Omission;
+use crate::originals::named;
 use crate::recording::{Op, Recording};
 use crate::recovery::Recovery;
 use crate::report::LaterSaveStart;
 use crate::resume::Pass;
-
-/// So many kills of either kind are tried for each level of the search.
-const KILLS_PER_LEVEL: usize = 4;
+use crate::temp_files::{self, Kill};
 
 /// The numbers of events before a kill, and before its twins. The clean exit has no twins.
 struct Twins {
     kill: usize,
     twins: Vec<usize>,
+    /// What the kill leaves outside of the recorded disk. Its twins leave nothing there.
+    temp_files: Option<Kill>,
     /// The kill and what only it leaves, in words.
     what: String,
 }
@@ -122,13 +123,14 @@ impl NextRuns<'_, '_, '_> {
     fn test_after(&mut self, next: &Twins, tested: &mut Tested) -> Result<(), Stop> {
         let checker = self.checker;
         let crash = CrashSpec::kill(checker.explore.options.profile, next.kill).to_string();
+        let key = temp_files::key(&crash, next.temp_files.as_ref());
         let earlier = checker.budget.earlier;
-        let is_reused = earlier.is_some_and(|earlier| earlier.next_runs.contains_key(&crash));
+        let is_reused = earlier.is_some_and(|earlier| earlier.next_runs.contains_key(&key));
         let set_aside = checker.set_aside();
         let outcome = if is_reused {
             Outcome::Passed
         } else {
-            self.after(next.kill)?
+            self.after(next.kill, next.temp_files.as_ref())?
         };
         let is_plain = self.gaps.is_empty() && self.acks.is_empty() && self.exemptions.is_empty();
         if matches!(outcome, Outcome::Passed) {
@@ -137,10 +139,12 @@ impl NextRuns<'_, '_, '_> {
         let has_run = matches!(outcome, Outcome::Passed | Outcome::Rejected(_));
         match outcome {
             Outcome::Passed if is_plain && checker.set_aside() == set_aside => {
-                tested.passed.insert(crash.clone(), Pass::Saved);
+                tested.passed.insert(key, Pass::Saved);
             }
             Outcome::Passed | Outcome::KillFails => (),
             Outcome::Rejected(run) => self.judge_rejection(next, *run, tested)?,
+            // The restarts beside leftovers report that.
+            Outcome::Refused(_) if next.temp_files.is_some() => (),
             Outcome::Refused(how) => self.judge_refusal(next, how, tested)?,
         }
         self.exemptions.clear();
@@ -160,7 +164,7 @@ impl NextRuns<'_, '_, '_> {
     ) -> Result<(), Stop> {
         let mut is_proved = !next.twins.is_empty() || lacks_only_syncs(&run);
         for twin in &next.twins {
-            is_proved = is_proved && matches!(self.after(*twin)?, Outcome::Passed);
+            is_proved = is_proved && matches!(self.after(*twin, None)?, Outcome::Passed);
         }
         if is_proved {
             tested.failed = Some(run);
@@ -193,7 +197,7 @@ impl NextRuns<'_, '_, '_> {
     }
 
     /// `at`: the number of events before the kill. A run that fails is searched too, because it may do harm first.
-    fn after(&mut self, at: usize) -> Result<Outcome, Stop> {
+    fn after(&mut self, at: usize, temp_files: Option<&Kill>) -> Result<Outcome, Stop> {
         let checker = self.checker;
         let profile = checker.explore.options.profile;
         let killed = moment(self.recording, profile, at).map_err(Trouble::Play)?;
@@ -204,10 +208,11 @@ impl NextRuns<'_, '_, '_> {
             explain::Verdict::Stopped => return Err(Stop::OutOfTime),
             _ => return Ok(Outcome::KillFails),
         }
-        let (run, failure) = self.rerunner.after_kill(&killed)?;
+        let (run, failure) = self.rerunner.after_kill(&killed, temp_files)?;
         (self.acks).extend(AckTexts::only_later(self.recording, &run.recording));
         let mut rejected = self.search(&run)?;
         if at == self.recording.events.len()
+            && temp_files.is_none()
             && !self.starts_over
             && rejected.as_ref().is_some_and(|run| !lacks_only_syncs(run))
             && starts_over(self.recording, &run, profile).map_err(Trouble::Play)?
@@ -255,30 +260,33 @@ fn lacks_only_syncs(run: &Recovery) -> bool {
     findings.len() > 0 && findings.all(|found| found.kind == FindingKind::MissingSync)
 }
 
-/// The clean exit, the last acknowledgement, each transient entry before and after the first save, and the first
-/// sync of each kind of file.
+/// The clean exit, the last acknowledgement, the first and the last time of each transient entry and temporary file,
+/// and the first sync of each kind of file.
 fn kills(recording: &Recording, level: Level) -> Vec<Twins> {
-    let max = KILLS_PER_LEVEL * level.number() as usize;
     let transients = Transients::of(recording, level);
-    // In the first save, there may be no data to lose yet.
-    let saved_at = after_lines(recording).first().copied();
-    let created = [0].into_iter().chain(saved_at).flat_map(|from| {
-        let mut identities = BTreeSet::new();
-        let created = transients
-            .created
-            .iter()
-            .filter(|(_, event)| *event >= from);
-        let firsts = created.filter(|(path, _)| identities.insert(transients.identity(path)));
-        Vec::from_iter(firsts.take(max).map(|&(path, event)| (event, path)))
-    });
-    let created = BTreeSet::from_iter(created).into_iter();
+    // At the first time, there may be no data to lose yet.
+    let mut times = BTreeMap::new();
+    for &(path, event) in &transients.created {
+        let time = (event, path);
+        times.entry(transients.identity(path)).or_insert([time; 2])[1] = time;
+    }
+    let created = BTreeSet::from_iter(times.into_values().flatten()).into_iter();
     let beside_leftovers = created.map(|(event, path)| Twins {
         kill: filled_at(recording, path, event),
         twins: [event]
             .into_iter()
             .chain(gone_at(recording, path, event))
             .collect(),
+        temp_files: None,
         what: format!("a kill that leaves {path}"),
+    });
+    let outside = temp_files::kills(recording).into_iter();
+    let outside = outside.filter(|kill| !kill.files.is_empty());
+    let beside_temp_files = outside.map(|kill| Twins {
+        kill: kill.at,
+        twins: vec![kill.at],
+        what: format!("a kill that leaves {}", named(kill.names.iter())),
+        temp_files: Some(kill),
     });
     let outline = Outline::of(recording);
     let mut roles = BTreeSet::new();
@@ -288,6 +296,7 @@ fn kills(recording: &Recording, level: Level) -> Vec<Twins> {
         is_new.then(|| Twins {
             kill: event,
             twins: vec![event + 1],
+            temp_files: None,
             what: format!(
                 "a kill that leaves {} unsynced",
                 if path.is_empty() { "." } else { path }
@@ -298,6 +307,7 @@ fn kills(recording: &Recording, level: Level) -> Vec<Twins> {
     let at_exit = (exit > 0).then(|| Twins {
         kill: exit,
         twins: Vec::new(),
+        temp_files: None,
         what: "the clean exit".to_owned(),
     });
     let last_line = recording
@@ -307,9 +317,10 @@ fn kills(recording: &Recording, level: Level) -> Vec<Twins> {
     let at_last_line = last_line.filter(|line| line + 1 < exit).map(|line| Twins {
         kill: line + 1,
         twins: vec![exit],
+        temp_files: None,
         what: "a kill at the last acknowledgement".to_owned(),
     });
-    let others = beside_leftovers.chain(before_syncs.take(max));
+    let others = (beside_leftovers.chain(beside_temp_files)).chain(before_syncs);
     at_exit
         .into_iter()
         .chain(at_last_line)

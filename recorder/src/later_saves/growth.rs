@@ -141,10 +141,6 @@ pub(super) fn dropped_by_restart(
         let Some(later) = Words::observed(checker, &later.map_err(Trouble::Play)?.disk)? else {
             return Ok(Some(Omission::RestartUncompared));
         };
-        // A single save can't show that each save replaces a count or a checksum.
-        if has_one_save && later.add_to(&all) {
-            continue;
-        }
         let has_not_grown = !has_one_save && later.count == all.count && later != all;
         let mut is_usual = later.count >= all.count
             && (!has_not_grown

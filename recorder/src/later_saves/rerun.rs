@@ -220,20 +220,24 @@ impl<'a, 'c, 'e> Rerunner<'a, 'c, 'e> {
     }
 
     /// The recording of a kill and of the run after it. With it comes that run's exit in words, if it has failed.
-    pub fn after_kill(&mut self, killed: &Moment) -> Result<(NextRun, Option<String>), Stop> {
+    pub fn after_kill(
+        &mut self,
+        killed: &Moment,
+        temp_files: Option<&Kill>,
+    ) -> Result<(NextRun, Option<String>), Stop> {
         let start = Start {
             disk: &killed.disk,
             lock_age: LockAge::AfterReboot,
             crash: None,
         };
         let limit = self.explore.check_limit.min(self.checker.budget.left());
-        // The run gets the `$TMPDIR` of the recorded disk, and no files beside it.
+        // The run gets the `$TMPDIR` of the recorded disk in any case.
         let kill = has_temp_files(&killed.disk).then(|| Kill {
             at: killed.at,
             files: Vec::new(),
             names: Vec::new(),
         });
-        let attempt = self.attempt(&start, kill.as_ref(), killed.at, limit)?;
+        let attempt = self.attempt(&start, temp_files.or(kill.as_ref()), killed.at, limit)?;
         match attempt.run.end {
             Some(End::Stopped) if limit < self.explore.check_limit => return Err(Stop::OutOfTime),
             Some(End::Stopped) => return Err(Stop::LeftOut(Omission::NextRunHangs)),

@@ -113,7 +113,10 @@ pub(crate) fn restart_beside_leftovers(
         };
         let names = named(leftover.names.iter());
         let gap = match restarter.outcome(leftover)? {
-            Outcome::Works => continue,
+            Outcome::Works => match leftover.temp_files.as_ref().and_then(Kill::gap) {
+                None => continue,
+                gap => gap,
+            },
             // The signal that cancels the search may have killed the program.
             _ if budget.is_cancelled() => Some(Omission::LaterSavesStopped),
             Outcome::Stops(text)

@@ -72,12 +72,7 @@ pub(super) struct Sampled {
 impl Sampled {
     /// Tells it from the other crashes of its recording.
     pub fn key(&self) -> String {
-        let beside = if self.temp_files.is_some() {
-            " temp"
-        } else {
-            ""
-        };
-        format!("{}{beside}", self.crash)
+        temp_files::key(&self.crash, self.temp_files.as_ref())
     }
 
     /// A kill at the same crash point.
@@ -371,21 +366,42 @@ impl Sampler<'_> {
         event.is_some_and(|event| matches!(event.op, Op::Write { by: By::Map, .. }))
     }
 
+    /// The first of the events that a crash after this one tears. The stores that a sync is about to save are torn as
+    /// one write, whatever their order. Other maps, such as an index that is never synced, are left whole.
+    fn torn_from(&self, event: usize) -> usize {
+        let events = &self.recording.events;
+        let is_synced_next = events
+            .get(event + 1)
+            .is_some_and(|next| matches!(next.op, Op::Sync { .. } | Op::SyncRange { .. }));
+        if !self.is_store(event) {
+            event
+        } else if is_synced_next {
+            let stores = (0..event)
+                .rev()
+                .take_while(|earlier| self.is_store(*earlier));
+            stores.last().unwrap_or(event)
+        } else {
+            event + 1
+        }
+    }
+
     /// The different states that a crash in one operation leaves, except those that the program
     /// also has at an acknowledgement, with as much synced.
     fn crashes_between(&self, before: &Moment, after: &Moment) -> Vec<Sampled> {
         let at_last = files_of((self.reference)(after.acknowledged));
         let at_next = files_of((self.reference)(after.acknowledged + 1));
-        let untorn = [files_of(&before.disk), files_of(&after.disk)];
+        let is_store = self.is_store(before.at);
+        // Before its last page, a map is torn too. It is whole if all stores are lost.
+        let untorn = [(!is_store).then_some(before), Some(after)].into_iter();
+        let untorn = Vec::from_iter(untorn.flatten().map(|moment| files_of(&moment.disk)));
         let mut seen = vec![at_last.clone(), at_next.clone()];
         let mut states = Vec::new();
-        let mut crashes = tears(after, self.profile);
-        crashes.retain(|(tear, _)| *tear == Tear::None || !self.is_store(before.at));
-        for (tear, crash) in crashes {
+        for (tear, crash) in tears(after, self.torn_from(before.at), self.profile) {
             let disk = after.after(&crash);
             let files = files_of(&disk);
             // The profile's rules may have kept or lost the whole write.
-            let is_tear_void = tear != Tear::None && untorn.contains(&files);
+            let is_tear_void =
+                tear != Tear::None && untorn.contains(&files) || tear == Tear::Zeros && is_store;
             let is_only_unsynced = tear == Tear::None
                 && files == at_next
                 && files != at_last
@@ -437,11 +453,11 @@ impl Sampler<'_> {
     }
 }
 
-/// The crashes at this moment that keep everything but a part of the last operation.
-fn tears(moment: &Moment, profile: Profile) -> Vec<(Tear, CrashSpec)> {
+/// The crashes at this moment that keep everything but a part of the events from `first` on.
+fn tears(moment: &Moment, first: usize, profile: Profile) -> Vec<(Tear, CrashSpec)> {
     let pending = |is_wanted: fn(Part) -> bool| -> Vec<EventEffect> {
         let all = moment.pending.iter().copied();
-        let of_last = all.filter(|effect| effect.event + 1 == moment.at);
+        let of_last = all.filter(|effect| effect.event >= first);
         of_last.filter(|effect| is_wanted(effect.part)).collect()
     };
     let lengths = pending(|part| matches!(part, Part::PartialSize(1..) | Part::Size));

@@ -529,6 +529,25 @@ fn a_check_of_a_log_that_a_crash_can_tear_must_save() {
 }
 
 #[test]
+fn a_log_may_have_its_full_length_from_the_start() {
+    require!(recorder());
+    let shell = Shell::new();
+    let reads = "#!/bin/sh\n[ $(grep -ac '>$' $1/log) -ge $(wc -l < $2) ]";
+    shell.script("reads", reads);
+    let add = "printf '<%897s>\\n' x | dd of=log bs=900 seek=$i conv=notrunc,fsync status=none";
+    let save = format!("i=$(grep -ac '>$' log); {add}; echo saved");
+    let script = format!("#!/bin/sh\nfor _ in 1 2; do {save}; done\n");
+    shell.script("program", &script);
+    let options = |setup| format!("--setup '{setup}' --check ./reads");
+    let (empty, with_slots) = (
+        options("truncate -s 4000 log"),
+        options("printf %4000s > log"),
+    );
+    assert_blind(&shell, &empty, "./program", "tears the end of log");
+    shell.test(&format!("{with_slots} --level 1"), "./program", 0);
+}
+
+#[test]
 fn a_check_may_save_to_a_new_segment() {
     require!(recorder());
     let shell = Shell::new();

@@ -262,7 +262,11 @@ fn a_count_does_not_hide_that_a_store_forgets_its_records() {
         3,
     );
     test(&adding(loads, new_key, "1 2"), shows_a_sum, 0);
-    test(&adding(loads, new_key, "1"), observe, 0);
+    // One save can't show that each save replaces the count, and no record.
+    let (text, _) = test(&adding(loads, new_key, "1"), observe, 3);
+    assert_has(&text, &["as in a second save"]);
+    let three_keys = [new_key; 3].join(" ");
+    test(&adding(drops_the_last, &three_keys, "1"), observe, 3);
 }
 
 #[test]

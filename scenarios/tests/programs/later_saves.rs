@@ -292,6 +292,28 @@ fn a_leftover_is_tried_once_there_is_data_to_lose() {
     }
 }
 
+#[test]
+fn each_leftover_is_tried_once_there_is_data_to_lose_even_after_a_greeting() {
+    require!(recorder());
+    let check = "for key in $(grep id $2); do grep -qx $key $1/db || exit; done";
+    let save = "key=id$(date +%N); { cat db || :; echo $key; } > t; sync t; mv t db; sync .";
+    let others = "for name in a b c d e; do : > $name; rm $name; done";
+    let outside = &*format!("${{TMPDIR:-/tmp}}/lock-{}", std::process::id());
+    for (lock, before, options, wrong) in [
+        (outside, ":", OBSERVE, true),
+        (outside, ":", "--check ./check", true),
+        (outside, ":", "--check ./check", false),
+        ("lock", others, "--check ./check", true),
+    ] {
+        let start = format!("if {wrong} && [ -e {lock} ]; then : > db; sync db; fi; echo hello");
+        let locked = format!("{before}; : > {lock}; {save}; rm {lock}; echo $key");
+        let program = format!("{start}; for i in 1 2; do {locked}; done");
+        let shell = shell("cat db 2> /dev/null; true", &program);
+        shell.script("check", &format!("#!/bin/sh\n{check}\n"));
+        test(&shell, options, wrong.into());
+    }
+}
+
 /// The program stands for one whose recovery has a race.
 #[test]
 fn a_loss_that_comes_only_sometimes_is_no_pass() {
@@ -344,6 +366,30 @@ for _ in range(2):
     print('saved', number, flush=True)\""
         );
         let show = "tail -c +5 log | tr ';' '\\n' | grep -ax '<[0-9]>'; true";
+        test(&shell(show, &program), OBSERVE, status);
+    }
+}
+
+#[test]
+fn a_power_cut_tears_the_stores_that_one_sync_saves() {
+    require!(recorder());
+    require!(afterimage_prerequisites::program("python3"));
+    for (end, status) in [
+        ("len(map[:].rstrip(bytes(1)))", 1),
+        ("4 + 1000 * number", 0),
+    ] {
+        let program = format!(
+            "exec python3 -IS -c \"
+import mmap, os, re
+os.truncate('log', 8192)
+map = mmap.mmap(os.open('log', os.O_RDWR), 0)
+for _ in range(2):
+    number = len(re.findall(b'<.{{997}}>', map[:].replace(bytes(1), b'')))
+    at = {end}
+    map[at:at + 1000] = b'<%-997d>' % number + bytes([10]); map.flush()
+    print('saved', number, flush=True)\""
+        );
+        let show = "tr -d '\\0' < log | awk 'length == 999 { print $1 }'";
         test(&shell(show, &program), OBSERVE, status);
     }
 }

@@ -249,12 +249,14 @@ fn a_temporary_file_with_contents_is_put_back_or_named() {
     let large = "printf %300000s > $lock";
     let exclusive = format!("(set -C; {large}) || {RUNNING}");
     assert_no_restart(&test(OBSERVE, &exclusive, "rm $lock", 1), "$TMPDIR/app");
-    for (name, status) in [("app", 3), ("app$$", 0)] {
+    for (name, status) in [("app", 3), ("app-v2", 3), ("app$(date +%N)", 0)] {
         let named = format!("lock=$TMPDIR/{name}; {large}");
         let report = test(OBSERVE, &named, "rm $lock", status);
         let left_out = report["coverage"]["left_out"].to_string();
         assert!(left_out.contains("$TMPDIR/"), "{report}");
     }
+    let named = format!("lock=$TMPDIR/app-v2; {large}");
+    test("--old-or-new", &named, "rm $lock", 3);
     let medium = "printf %5000s > $lock";
     test(OBSERVE, medium, "rm $lock", 0);
     let reads_it = format!("lock=$TMPDIR/app3; [ ! -s $lock ] || {RUNNING}; {medium}");
