@@ -139,6 +139,10 @@ bench *args:
 bench-cluster *args:
     cd dev/bench/cluster && cargo build --release && cargo run --release -- {{args}}
 
+# A tokio service in afterimage-service, turmoil and madsim: see dev/bench/README.md. Needs perf.
+bench-service *ways:
+    dev/bench/service/run {{ways}}
+
 # Each interface on a usual input and on ten times as much: see dev/bench/README.md.
 bench-interfaces *args:
     dev/bench/interfaces/run {{args}}
