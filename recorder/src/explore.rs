@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use afterimage_disk::disk::SimFs;
+use afterimage_disk::disk::{Profile, SimFs};
 use afterimage_disk::explain::{
     CrashState, Finding, Fixes, Options, Progress, resume_search, suppressed_images,
 };
@@ -70,7 +70,7 @@ fn search_once<'a>(
     budget.share_with_fix();
     budget.memory = Some(MemoryWatch::new(checking.limits));
     let expected = Expected::of(checking, recording).map_err(Trouble::Play)?;
-    let end = finished(recording, profile).map_err(Trouble::Play)?;
+    let end = final_files(recording, expected.as_ref(), profile)?;
     let restarts = restart_beside_leftovers(recording, &end, explore, checking, &budget)?;
     let checker = Checker::new(explore, checking, expected, recording, &budget)?;
     let begun = checker.begin(&end);
@@ -158,6 +158,15 @@ fn search_once<'a>(
     };
     let executor = checker.oracle.executor();
     Ok((result, executor.is_some_and(Executor::has_read_unfinished)))
+}
+
+fn final_files(
+    recording: &Recording,
+    expected: Option<&Expected<'_>>,
+    profile: Profile,
+) -> Result<SimFs, Trouble> {
+    let known = expected.and_then(|expected| expected.final_files(profile));
+    known.map_or_else(|| finished(recording, profile).map_err(Trouble::Play), Ok)
 }
 
 fn options_for(checker: &Checker<'_>, recording: &Recording, sound_max: usize) -> Options {

@@ -106,6 +106,15 @@ impl<'a> Expected<'a> {
         matches!(self, Expected::Observed(observer) if observer.has_skipped_line())
     }
 
+    /// The disk as the program has left it, if this comparison has played the recording on that profile.
+    pub fn final_files(&self, profile: Profile) -> Option<SimFs> {
+        let end = match self {
+            Expected::Observed(observer) => observer.reference_state(usize::MAX),
+            Expected::OldOrNew(rules) => &rules.played.as_ref()?.end,
+        };
+        (profile == PLAYED_ON).then(|| end.fork())
+    }
+
     pub fn of(checking: &'a Checking, recording: &'a Recording) -> io::Result<Option<Self>> {
         Ok(match &checking.comparison {
             None => None,
@@ -165,20 +174,33 @@ impl<'a> Reference<'a> {
     }
 }
 
+/// What is known after a [`replay`]. A large recording takes seconds to play, so this is kept.
+pub(crate) struct Played {
+    /// The disk after the last event.
+    pub end: SimFs,
+    /// The crash points at which [`Limits::unsynced`](crate::Limits::unsynced) has made a batch.
+    pub batched: Vec<usize>,
+}
+
+/// Without a crash, all profiles show the same files.
+const PLAYED_ON: Profile = Profile::EXT4_ORDERED;
+
 /// Calls `visit` with the disk of a run without a crash: before the first event, and after each up
 /// to `end`. It also gets the number of events so far.
 pub(super) fn replay(
     recording: &Recording,
     end: usize,
     mut visit: impl FnMut(usize, &SimFs),
-) -> io::Result<()> {
-    // Without a crash, all profiles show the same files.
-    let disk = prepare(recording, Profile::EXT4_ORDERED)?;
+) -> io::Result<Played> {
+    let disk = prepare(recording, PLAYED_ON)?;
     let mut player = Player::new(recording, &disk)?;
+    let mut batched = Vec::new();
     visit(0, &disk);
     for event in 0..end {
         player.play_event(event)?;
         visit(event + 1, &disk);
+        batched.extend(disk.has_batch().then_some(event + 1));
     }
-    Ok(())
+    drop(player);
+    Ok(Played { end: disk, batched })
 }

@@ -19,6 +19,7 @@ use afterimage_disk::lines::printable;
 use afterimage_disk::numbers::plural;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::compare::Played;
 use super::executor::{Cache, Executor};
 use super::message::Rejection;
 use super::oracle::{Attempt, Caveats, Halt, Oracle};
@@ -102,6 +103,7 @@ pub(crate) struct OldOrNew {
     ignored: Vec<String>,
     /// What the rules ignore, if the user has not asked for them.
     unaccepted: Vec<Omission>,
+    pub(super) played: Option<Played>,
 }
 
 impl<'a> Oracle<'a> for OldOrNew {
@@ -155,6 +157,10 @@ impl<'a> Oracle<'a> for OldOrNew {
         Ok(caveats)
     }
 
+    fn played(&self) -> Option<&Played> {
+        self.played.as_ref()
+    }
+
     fn is_vacuous(&self) -> bool {
         self.changed == 0
     }
@@ -163,7 +169,7 @@ impl<'a> Oracle<'a> for OldOrNew {
 impl OldOrNew {
     pub fn of(recording: &Recording, checking: &Checking) -> io::Result<Self> {
         let is_ignored = |path: &str| checking.is_in_cache(path) || tmpdir::contains(path);
-        let history = History::of(recording)?;
+        let (history, played) = History::of(recording)?;
         let new = Vec::from_iter(history.new_files().filter(|it| !is_ignored(it)).cloned());
         let mut all = history.rules(recording, &is_ignored);
         if checking.is_implied {
@@ -176,6 +182,7 @@ impl OldOrNew {
             }
         }
         all.old_contents = all.rules.iter().map(|rule| rule.old.content).collect();
+        all.played = Some(played);
         all.allows_backups = checking.allow_backups;
         all.has_copies = recording.has_copies();
         Ok(all)

@@ -3,6 +3,7 @@
 use afterimage_disk::disk::SimFs;
 use afterimage_disk::explain::Finding;
 
+use super::compare::Played;
 use super::executor::{Cache, Executor};
 use super::observe::Observer;
 use super::{Trouble, Verdict};
@@ -39,6 +40,11 @@ pub(crate) trait Oracle<'a>: Send + Sync {
 
     /// `None` unless the check compares with the marks of an observer.
     fn observer(&self) -> Option<&Observer<'a>> {
+        None
+    }
+
+    /// The replay of the first run, if the oracle runs no command and has played it.
+    fn played(&self) -> Option<&Played> {
         None
     }
 

@@ -60,12 +60,16 @@ impl UnreadWrites {
             return Ok(unread);
         }
         let ends = BTreeSet::from_iter(fillings.iter().map(|(_, filling)| filling.end()));
-        let (mut at_ends, mut batched) = (BTreeMap::new(), Vec::new());
-        replay(recording, recording.events.len(), |at, disk| {
-            at_ends.extend(ends.contains(&at).then(|| (at, disk.fork())));
-            batched.extend(disk.has_batch().then_some(at));
-        })
-        .map_err(Trouble::Play)?;
+        let mut at_ends = BTreeMap::new();
+        // Only a command needs the files at those ends.
+        let batched = if let Some(played) = checker.oracle.played() {
+            played.batched.clone()
+        } else {
+            let played = replay(recording, recording.events.len(), |at, disk| {
+                at_ends.extend(ends.contains(&at).then(|| (at, disk.fork())));
+            });
+            played.map_err(Trouble::Play)?.batched
+        };
         for (file, filling) in fillings {
             if let Some((executor, path)) = executor.zip(filling.path.as_deref()) {
                 let earlier = recording.events[..filling.end()].iter();

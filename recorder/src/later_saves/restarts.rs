@@ -5,7 +5,7 @@
 //! that differs in nothing else. Without an observer, its exit, the files that it changes, and the bytes of
 //! those that old-or-new tests are compared.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::path::Path;
 use std::time::Duration;
@@ -92,7 +92,8 @@ pub(crate) fn restart_beside_leftovers(
     let lasting = files_of(end);
     let mut kept = kept_files(&initial, &lasting);
     kept.retain(|path| is_old_or_new && !checking.is_in_cache(path));
-    let restarter = Restarter {
+    let mut restarter = Restarter {
+        controls: BTreeMap::new(),
         kept,
         executor: Executor::of_check(&check, explore, &checking, recording, budget)?,
         program,
@@ -294,8 +295,12 @@ struct Restarter<'a> {
     /// See [`saved_roles`].
     saved: BTreeSet<String>,
     explore: &'a SearchOptions,
+    /// The first run on each kill without a leftover, by [`Leftover::without_at`]. An empty leftover and a
+    /// filled one share it.
+    controls: BTreeMap<usize, Restart>,
 }
 
+#[derive(Clone)]
 struct Restart {
     /// `None` if it ends like the recorded run.
     failure: Option<String>,
@@ -323,9 +328,22 @@ impl Restart {
 }
 
 impl Restarter<'_> {
-    fn outcome(&self, leftover: &Leftover) -> Result<Outcome, Trouble> {
-        let killed = |at| moment(self.recording, self.explore.options.profile, at);
-        let with = killed(leftover.with_at).map_err(Trouble::Play)?.disk;
+    fn killed(&self, at: usize) -> Result<SimFs, Trouble> {
+        let killed = moment(self.recording, self.explore.options.profile, at);
+        Ok(killed.map_err(Trouble::Play)?.disk)
+    }
+
+    fn control(&mut self, at: usize, limit: Duration) -> Result<Restart, Trouble> {
+        if let Some(known) = self.controls.get(&at) {
+            return Ok(known.clone());
+        }
+        let control = self.run(&self.killed(at)?, /* kill */ None, limit)?;
+        self.controls.insert(at, control.clone());
+        Ok(control)
+    }
+
+    fn outcome(&mut self, leftover: &Leftover) -> Result<Outcome, Trouble> {
+        let with = self.killed(leftover.with_at)?;
         let kill = leftover.temp_files.as_ref();
         // The search needs most of the time.
         let short_limit = self.explore.check_limit.min(self.explore.time / 8);
@@ -334,8 +352,7 @@ impl Restarter<'_> {
         if first.outcome(&expected) == Outcome::Works && self.kept.is_empty() {
             return Ok(Outcome::Works);
         }
-        let without = killed(leftover.without_at).map_err(Trouble::Play)?.disk;
-        let control = self.run(&without, /* kill */ None, short_limit)?;
+        let control = self.control(leftover.without_at, short_limit)?;
         if first.outcome(&expected) == Outcome::Works
             && (control.failure.is_some() || first.hashes == control.hashes)
         {
@@ -358,6 +375,7 @@ impl Restarter<'_> {
             return Ok(second.outcome(&expected));
         }
         // A program may save the time or random bytes, so each kind of run has to repeat its own.
+        let without = self.killed(leftover.without_at)?;
         let again = self.run(&without, /* kill */ None, short_limit)?;
         let differs = |file: &usize| {
             let [first, second, control, again] =

@@ -99,3 +99,28 @@ fn a_reader_that_looks_at_the_unfinished_file_gets_all_its_states() {
         &["!not cut"],
     );
 }
+
+#[test]
+fn an_empty_draft_and_a_filled_one_share_their_run_without_a_leftover() {
+    require!(recorder());
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let path = log.path().display();
+    let save = "echo new > t; sync t; mv t log; sync .";
+    let program = shell(":", &format!("echo $(ls) >> {path}; {save}"));
+    test(&program, &format!("--old-or-new --allow-write {path}"), 0);
+    let runs = std::fs::read_to_string(log.path()).unwrap();
+    // The first is the recorded run.
+    assert_eq!(
+        Vec::from_iter(runs.lines()),
+        ["log", "log t", "log", "log t"]
+    );
+}
+
+#[test]
+fn a_run_beside_a_leftover_is_compared_beyond_the_first_megabyte() {
+    require!(recorder());
+    let save = "{ head -c 1100000 /dev/zero; echo $end; } > t; sync t; mv t log; sync .";
+    let program = shell(":", &format!("end=a; [ ! -e t ] || end=b; {save}"));
+    let (text, _) = test(&program, "--old-or-new", 3);
+    assert_has(&text, &["saves other bytes in log"]);
+}

@@ -9,7 +9,7 @@ use afterimage_disk::disk::{Kind, SimFs};
 
 use super::successors::{Candidates, Successors, Written};
 use super::{Content, FILE, OldOrNew, Rule, Untestable, Version, files};
-use crate::check::compare::replay;
+use crate::check::compare::{Played, replay};
 use crate::recording::{By, FileId, FileNames, Node, Op, Recording};
 
 /// How the bytes of a file are changed. The numbers are those of events.
@@ -54,12 +54,12 @@ pub(super) struct History {
 }
 
 impl History {
-    pub fn of(recording: &Recording) -> io::Result<Self> {
+    pub fn of(recording: &Recording) -> io::Result<(Self, Played)> {
         let mut history = History {
             names: FileNames::at(recording, 0),
             ..History::default()
         };
-        replay(recording, recording.events.len(), |at, disk| {
+        let played = replay(recording, recording.events.len(), |at, disk| {
             if at == 0 {
                 history.begin(recording, disk);
             }
@@ -68,7 +68,7 @@ impl History {
                 None => history.end(disk),
             }
         })?;
-        Ok(history)
+        Ok((history, played))
     }
 
     fn begin(&mut self, recording: &Recording, disk: &SimFs) {
