@@ -42,6 +42,13 @@ pub(super) enum Trial {
     Stopped,
     Passed,
     Failed,
+    /// The program would do something else with that change, so the change is no fix.
+    Unfit,
+    /// The same, and the file that is changed in place at `path` has a second name.
+    HardLink {
+        path: String,
+        other: String,
+    },
     Error(String),
 }
 
@@ -272,12 +279,13 @@ impl ReplacementTrial<'_> {
         if !self.checker.go_on(&self.before) {
             return Err(Trial::Stopped);
         }
-        // A rename changes what the program does to a file with several hard links.
-        let files = |of| final_files(of).map_err(|error| Trial::Error(error.to_string()));
-        if files(self.original)? != files(&self.edited.recording)? {
-            return Err(Trial::Error(
-                "it changes the program's result, as it does with hard links".to_owned(),
-            ));
+        let trouble = |error: io::Error| Trial::Error(error.to_string());
+        let wanted = final_files(self.original).map_err(trouble)?;
+        match final_files(&self.edited.recording) {
+            Ok(files) if files == wanted => (),
+            Err(error) if error.kind() == io::ErrorKind::OutOfMemory => return Err(trouble(error)),
+            // The original can be played, so any other error is a step that the edit has made impossible.
+            _ => return Err(self.hard_link().unwrap_or(Trial::Unfit)),
         }
         let origins = &self.edited.origins;
         let options = Options {
@@ -290,6 +298,29 @@ impl ReplacementTrial<'_> {
         let second = search_recording(&self.edited.recording, options, self);
         let error = second.error.as_ref().map(SearchError::to_string);
         error.map_or(Ok(second), |error| Err(Trial::Error(error)))
+    }
+
+    /// A rename changes what the program does to a file with several hard links.
+    fn hard_link(&self) -> Option<Trial> {
+        let recording = self.original;
+        let initial = recording.before.iter().map(|existing| &*existing.path);
+        let later = recording.events.iter().flat_map(|event| event.op.paths());
+        let paths = BTreeSet::from_iter(initial.chain(later));
+        let mut in_place = self
+            .rewrites
+            .all
+            .iter()
+            .filter(|rewrite| rewrite.keeps_file);
+        in_place.find_map(|rewrite| {
+            let names = FileNames::at(recording, rewrite.first());
+            let file = names.get(&rewrite.path)?;
+            let is_other_name =
+                |path: &&&str| **path != &*rewrite.path && names.get(path) == Some(file);
+            Some(Trial::HardLink {
+                path: rewrite.path.to_string(),
+                other: (*paths.iter().find(is_other_name)?).to_owned(),
+            })
+        })
     }
 
     /// Whether the event belongs to a rewrite, or makes what one renames into place or links to.

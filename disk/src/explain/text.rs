@@ -217,7 +217,13 @@ impl Fixes {
         }
         let tried = "an atomic replacement";
         match &self.replacement {
-            Trial::Passed => (),
+            Trial::Passed | Trial::Unfit => (),
+            Trial::HardLink { path, other } => it.note(
+                "note",
+                format!(
+                    "{path} and {other} are hard links to one file, so the rewrite changes both"
+                ),
+            ),
             Trial::Failed => it.note(
                 "note",
                 format!("{tried} was tried, and the check still fails"),

@@ -1,13 +1,14 @@
 //! Programs that once got a wrong verdict or wrong advice. The check has one message for all.
 
+use afterimage_disk::diagnostic::PLAIN;
 use afterimage_disk::disk::{Profile, SimFs};
 use afterimage_disk::explain::{
-    CheckError, CheckRequest, Coverage, CrashState, FindingKind, FindingsText, Options,
+    CheckError, CheckRequest, Coverage, CrashState, FindingKind, FindingsText, Fixes, Options,
     SearchError, SearchOutcome, StateChecker, Verdict, search_recording,
 };
 use afterimage_disk::explore::Level;
 use afterimage_disk::fs::FsExt;
-use afterimage_disk::recording::{DataFile, Spilled, finished, prepare};
+use afterimage_disk::recording::{DataFile, FileId, Op, Spilled, finished, prepare};
 use afterimage_disk::shard::Shard;
 
 use super::program::Program;
@@ -621,4 +622,40 @@ fn a_disk_whose_scratch_file_cannot_be_read_shows_no_zeros() {
         assert!(error.to_string().contains("cannot read the scratch file"));
     }
     assert!(std::panic::catch_unwind(|| disk.cached_files()).is_err());
+}
+
+/// The program erases a backup that is a hard link to the live file, and then links that file again.
+#[test]
+fn a_rewrite_through_a_hard_link_names_the_other_link() {
+    let mut program = Program::default();
+    program.existing("backup", 10);
+    let mut live = program.recording.before[0].clone();
+    live.path = "live".to_owned();
+    program.recording.before.insert(0, live);
+    program
+        .write("backup", 0, 1, 10)
+        .sync("backup")
+        .unlink("backup");
+    let path = "backup".to_owned();
+    program.op(Op::Link {
+        file: FileId(0),
+        path,
+    });
+    program
+        .append("new", b'0', 10)
+        .sync("new")
+        .rename("new", "live");
+    let recording = &program.recording;
+    let intact = files(&prepare(recording, Profile::EXT4_ORDERED).unwrap())["live"];
+    let is_intact = |disk: &SimFs, _| files(disk).get("live") == Some(&intact);
+    let check = Check::new(&is_intact);
+    let options = on(Profile::EXT4_ORDERED);
+    let mut outcome = check.search(recording, options);
+    let fixes = Fixes::verify(recording, options, &check, &mut outcome);
+    let text = fixes.diagnostics(recording, &outcome.explained.findings)[0].render(PLAIN);
+    assert!(
+        text.contains("backup and live are hard links to one file"),
+        "{text}"
+    );
+    assert!(!text.contains("could not be tried"), "{text}");
 }
