@@ -56,6 +56,7 @@ mod fixes;
 mod headline;
 mod hidden;
 mod inert;
+mod kept_moments;
 mod lineup;
 mod masked;
 mod merge;

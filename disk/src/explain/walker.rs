@@ -9,6 +9,7 @@ use super::disks::on_each_disk;
 use super::events::Events;
 use super::excused::Excused;
 use super::inert::InertWrites;
+use super::kept_moments::KeptMoments;
 use super::lineup::{Candidate, Lineup, LineupResult};
 use super::probes::{Damage, Probe};
 use super::states::{Choices, Pending, SinceLast};
@@ -34,6 +35,7 @@ pub(super) struct Walker<'a> {
     /// What is excused on one profile must not hide a failure on another.
     excused: Excused<'a>,
     tally: Tally,
+    kept: KeptMoments,
     /// Whether `Strategy::Level` has its wide limits: see `states.rs`.
     is_wide: bool,
 }
@@ -74,6 +76,7 @@ impl<'a> Walker<'a> {
             timeline,
             excused: Excused::new(subject.events, subject.verdicts),
             tally: Tally::default(),
+            kept: KeptMoments::new(subject.verdicts.workers().checker(), subject.events.len()),
             is_wide: false,
         }
     }
@@ -123,15 +126,14 @@ impl<'a> Walker<'a> {
         let mut lineup = Lineup::new(verdicts, walk.checks_max);
         let (mut previous, mut inert) = (Previous::default(), InertWrites::default());
         let mut is_after_kill_window = false;
-        self.timeline.walk(syncs, walk.range.clone(), |moment| {
+        let (timeline, checker) = (self.timeline, verdicts.workers().checker());
+        let mut kept = std::mem::take(&mut self.kept);
+        // At a skipped crash point, `previous` stays behind, as it does in a kill window.
+        let walked = kept.walk(timeline, checker, syncs, walk.range.clone(), |moment| {
             if events.is_within_write_back(moment.at) && !moment.is_before_page_sync {
                 return ControlFlow::Continue(());
             }
             reached = moment.at;
-            if verdicts.workers().checker().skips(moment.at) {
-                // As in a kill window, `previous` stays behind.
-                return ControlFlow::Continue(());
-            }
             if self.excused.is_in_kill_window(moment.at) {
                 // `previous` stays behind, so the skipped events count as new after the window.
                 is_after_kill_window = true;
@@ -154,7 +156,9 @@ impl<'a> Walker<'a> {
             }
             self.enqueue(moment, walk.strategy, since_last, &mut inert, &mut lineup);
             lineup.advance(reached, &mut |it, verdict| self.examine(it, verdict))
-        })?;
+        });
+        self.kept = kept;
+        walked?;
         let result = lineup.conclude(&mut |state, verdict| self.examine(state, verdict));
         if result.failure.is_none() {
             verdicts.count(|progress| progress.events = reached);

@@ -232,6 +232,60 @@ fn writes_whose_loss_changes_nothing_are_not_enumerated_again() {
     }
 }
 
+/// Skips the crash points among the writes, and counts how often a replay passes the middle one.
+struct SkipsWrites<'a> {
+    check: Check<'a>,
+    passages: AtomicUsize,
+}
+
+const WRITES: usize = 40;
+
+impl StateChecker for SkipsWrites<'_> {
+    fn check(&self, request: &CheckRequest<'_>) -> Result<Verdict, CheckError> {
+        self.check.check(request)
+    }
+
+    fn skips(&self, events: usize) -> bool {
+        (self.passages).fetch_add(usize::from(events == WRITES / 2), Ordering::Relaxed);
+        (2..=WRITES + 1).contains(&events)
+    }
+}
+
+#[test]
+fn the_passes_of_a_search_share_the_replay_of_skipped_writes() {
+    let search = |is_synced: bool, options: Options| {
+        let mut program = Program::default();
+        program.existing("state", ROW);
+        program.write("new", 0, 1, ROW);
+        for _ in 1..WRITES {
+            program.write("new", 0, 1, ROW);
+        }
+        program.sync("new").rename("new", "state");
+        if is_synced {
+            program.sync_dir("");
+        }
+        let is_saved = |disk: &SimFs, acks| acks == 0 || read(disk, "state") == [1; ROW];
+        let checker = SkipsWrites {
+            check: Check::new(&is_saved),
+            passages: AtomicUsize::new(0),
+        };
+        let outcome = search_recording(&program.ack().recording, options, &checker);
+        (outcome.explained, checker.passages.into_inner())
+    };
+    let options = Options {
+        then_posix: true,
+        ..on(Profile::EXT4_ORDERED)
+    };
+    let (correct, passages) = search(true, options);
+    assert!(correct.complete && correct.findings.is_empty());
+    // Some questions are asked without a replay.
+    assert!(passages <= 6, "{passages}");
+    // The proof has an added sync, so it must not get the disks of the earlier replay.
+    let (broken, _) = search(false, options);
+    assert_eq!(broken.findings.len(), 1);
+    assert!(broken.proof.is_some());
+}
+
 fn safe_server() -> Recording {
     let mut program = Program::default();
     for row in 1..=40 {
