@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use afterimage_disk::rng::SimRng;
+use afterimage_disk::rng::{SimRng, hash};
 
 use crate::memory::SECOND_NS;
 
@@ -77,16 +77,24 @@ impl Boot {
         self.highest_id = self.highest_id.max(id);
     }
 
-    /// The boot ID, which is a UUID of version 4.
     pub fn uuid(&self) -> String {
-        let [high, low] = self.id;
-        format!(
-            "{:08x}-{:04x}-4{:03x}-{:04x}-{:012x}",
-            high >> 32,
-            high >> 16 & 0xffff,
-            high & 0xfff,
-            low >> 50 | 0x8000,
-            low & 0xffff_ffff_ffff
-        )
+        uuid_of(self.id)
     }
+
+    /// Another UUID for each `salt`. It takes no random draw, so a listing of its directory changes no run.
+    pub fn derived_uuid(&self, salt: u64) -> String {
+        uuid_of(self.id.map(|half| hash(&[half, salt])))
+    }
+}
+
+/// A UUID of version 4.
+fn uuid_of([high, low]: [u64; 2]) -> String {
+    format!(
+        "{:08x}-{:04x}-4{:03x}-{:04x}-{:012x}",
+        high >> 32,
+        high >> 16 & 0xffff,
+        high & 0xfff,
+        low >> 50 | 0x8000,
+        low & 0xffff_ffff_ffff
+    )
 }

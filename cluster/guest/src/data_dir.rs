@@ -52,6 +52,10 @@ impl FileAttributes {
     pub fn mode(&self, file: u64) -> u32 {
         self.modes.get(&file).copied().unwrap_or(0o700)
     }
+
+    pub fn set_mode(&mut self, file: u64, mode: u32) {
+        self.modes.insert(file, mode & 0o777);
+    }
 }
 
 /// An open file description of a file on a simulated disk.

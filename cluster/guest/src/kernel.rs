@@ -122,6 +122,8 @@ struct Thread {
 
 #[derive(Clone, Default)]
 struct Process {
+    /// As the machine's programs see it.
+    id: u32,
     /// The real kernel has an unused placeholder under each of these numbers.
     objects: Table,
     /// The open files of the data directory, and those of a container's layer that may be changed.
@@ -135,6 +137,8 @@ struct Process {
     job: Option<u64>,
     identity: Identity,
     parent_death_signal: i32,
+    /// It adopts its orphaned descendants.
+    is_subreaper: bool,
     /// When the next `SIGALRM` is due, and the period.
     alarm_ns: Option<(u64, u64)>,
     /// It runs in the memory of its parent, as a child of `vfork` does until its `exec`.

@@ -443,6 +443,11 @@ impl Machine {
         self.hardware.attributes.mode(file)
     }
 
+    /// For a file that is put on the disk while no program runs.
+    pub fn set_file_mode(&mut self, file: u64, mode: u32) {
+        self.hardware.attributes.set_mode(file, mode);
+    }
+
     /// A hash of the time, thread, place and result of each call so far, and of the written data.
     pub fn digest(&self) -> u64 {
         self.hardware.digest

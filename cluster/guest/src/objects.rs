@@ -75,10 +75,13 @@ pub struct Context<'a> {
     pub wall_offset_ns: u64,
     /// When the monotonic clock was at zero.
     pub boot_ns: u64,
-    /// The user and the group of its process.
-    pub owner: [u32; 2],
+    /// Those of its process.
+    pub credentials: Credentials,
     pub progress: &'a mut Progress,
 }
+
+/// A `struct ucred`: the IDs of a process, of its effective user and of its effective group.
+pub type Credentials = [u32; 3];
 
 /// What the attempts at one call have in common.
 #[derive(Default)]

@@ -58,6 +58,22 @@ fn a_socket_of_ipv6_reaches_its_loopback_and_ipv4() {
     holds_on_both_kernels("dual_stack");
 }
 
+#[test]
+fn a_bound_socket_keeps_its_versions_of_ip() {
+    require!(std::net::TcpListener::bind("[::1]:0").map_err(|_| "the address ::1"));
+    holds_on_both_kernels("late_ipv6_only");
+}
+
+#[test]
+fn a_unix_socket_has_the_credentials_of_its_peer() {
+    holds_on_both_kernels("peer_credentials");
+}
+
+#[test]
+fn a_subreaper_adopts_an_orphan_and_gets_its_signal() {
+    holds_on_both_kernels("subreaper");
+}
+
 fn holds_on_both_kernels(case: &str) {
     let executable = require!(compiled("descriptor_cases"));
     let dir = tempfile::tempdir().unwrap();

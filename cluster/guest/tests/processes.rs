@@ -5,7 +5,8 @@ use afterimage_prerequisites::require;
 
 use crate::support::{Node, compiled, machines, setup, shell};
 
-/// The lines of a script, which must repeat and need no call that is refused.
+/// The lines of a script, which must repeat and need no call that is refused. The tools do without some
+/// files of `/proc`.
 fn output(script: &str) -> Vec<String> {
     let script = shell(script);
     let [first, again] = [(); 2].map(|()| {
@@ -14,6 +15,7 @@ fn output(script: &str) -> Vec<String> {
             ..setup(1, 1)
         });
         let lines = node.output(&script);
+        node.refused.retain(|name| !name.starts_with("/proc/"));
         assert_eq!((node.refused, node.stderr), (vec![], vec![]));
         (lines, node.machine.digest())
     });
@@ -33,6 +35,31 @@ fn a_process_is_there_from_its_start_to_its_end() {
     // The listing has process 1, the shell, `sleep`, and the pipeline as far as it has started.
     assert!((4..=6).contains(&lines[0].parse::<u8>().unwrap()));
     assert_eq!(lines[1..], ["sleep", "1", "1", "1", "gone"]);
+}
+
+#[test]
+fn each_uuid_is_new_and_the_output_of_process_1_is_the_log() {
+    require!(machines());
+    let lines = output(
+        "cd /proc/sys/kernel/random; cat uuid uuid boot_id; (echo logged >/proc/1/fd/1) >/dev/null",
+    );
+    let [first, second, boot, logged] = &lines[..] else {
+        panic!("{lines:?}");
+    };
+    assert!(first != second && first != boot && first.len() == boot.len());
+    assert_eq!(logged, "logged");
+}
+
+#[test]
+fn a_file_that_is_not_simulated_is_named_unless_linux_lacks_it_too() {
+    require!(machines());
+    let mut node = Node::new(1, 1);
+    node.output(&shell(
+        "cd /proc; for name in vmstat self/smaps self/net/dev 1/environ 9/stat self/fd/77 self/stat uptime
+         do true 2>/dev/null <$name || true; done",
+    ));
+    let expected = ["vmstat", "PID/smaps", "net/dev", "1/environ"];
+    assert_eq!(node.refused, expected.map(|name| format!("/proc/{name}")));
 }
 
 #[test]

@@ -102,7 +102,7 @@ impl System {
         job: Option<u64>,
         hardware: &mut Hardware,
     ) -> Result<(), GuestError> {
-        self.add_thread(first, first, 0, hardware)?;
+        let id = self.add_thread(first, first, 0, hardware)?;
         let input = match job {
             Some(_) => hardware.objects.open_empty_input(),
             None => *self.input.insert(hardware.objects.open_input()),
@@ -114,6 +114,7 @@ impl System {
             (2, hardware.objects.open_output(stream(Stream::Stderr))),
         ]);
         let process = Process {
+            id,
             objects,
             auxv: prepare_program(hardware, first)?,
             job,
@@ -150,13 +151,14 @@ impl System {
         self.data.close(&mut hardware.attributes)
     }
 
+    /// Returns the ID that the machine's programs see.
     fn add_thread(
         &mut self,
         tracee: Tracee,
         process: Tracee,
         exit_futex: u64,
         hardware: &mut Hardware,
-    ) -> io::Result<()> {
+    ) -> io::Result<u32> {
         let looked = || -> io::Result<_> { Ok((tracee.inner_ids()?.thread, tracee.registers()?)) };
         // A tracee that nobody reaps would keep the namespace from ending.
         let (id, registers) = looked().inspect_err(|_| {
@@ -189,7 +191,7 @@ impl System {
             undelivered: 0,
             fault: None,
         });
-        Ok(())
+        Ok(id as u32)
     }
 
     fn kill_threads(&mut self, process: Tracee) {
@@ -218,6 +220,14 @@ impl System {
             .filter(|it| it.tracee == it.process)
             .map(|it| it.process)
             .collect()
+    }
+
+    /// The nearest subreaper among this process and its ancestors.
+    fn subreaper_from(&self, first: Option<Tracee>) -> Option<Tracee> {
+        let line = std::iter::successors(first, |id| self.processes.get(id)?.parent);
+        // The host may have given the ID of an ended parent to a descendant.
+        line.take(self.processes.len())
+            .find(|id| self.processes.get(id).is_some_and(|it| it.is_subreaper))
     }
 
     /// Lets the threads that wait for a child, or those that wait for a lock, ask the real kernel again.
@@ -276,9 +286,12 @@ impl Kernel<'_> {
             self.note_hand_off(self.system.threads.len() - 1);
             return Ok(child);
         }
-        self.system
+        let id = self
+            .system
             .add_thread(child, child, exit_futex, self.hardware)?;
         let process = Process {
+            id,
+            is_subreaper: false,
             parent: Some(parent),
             parent_death_signal: 0,
             alarm_ns: None,
@@ -366,14 +379,19 @@ impl Kernel<'_> {
         self.system.end_vfork(id);
         self.system.wake_waiters(Wait::Child);
         self.system.wake_waiters(Wait::FileLock);
-        self.note_signal(|thread| Some(thread.process) == parent);
+        // The subreaper gets a `SIGCHLD` for each zombie that it adopts.
+        let subreaper = self.system.subreaper_from(parent);
+        self.note_signal(|thread| [parent, subreaper].contains(&Some(thread.process)));
+        let mut death_signals = Vec::new();
         for child in self.system.process_ids() {
-            let orphan = self
-                .system
-                .processes
-                .get(&child)
-                .filter(|it| it.parent == Some(id));
-            if let Some(signal @ 1..) = orphan.map(|it| it.parent_death_signal) {
+            let process = self.system.processes.get_mut(&child);
+            if let Some(orphan) = process.filter(|it| it.parent == Some(id)) {
+                orphan.parent = subreaper.or(orphan.parent);
+                death_signals.push((child, orphan.parent_death_signal));
+            }
+        }
+        for (child, signal) in death_signals {
+            if signal > 0 && self.system.processes.contains_key(&child) {
                 self.signal_process(child, signal);
             }
         }

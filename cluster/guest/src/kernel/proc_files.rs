@@ -5,6 +5,7 @@ mod processes;
 use std::io;
 use std::path::Path;
 
+use self::processes::INIT;
 use super::Kernel;
 use crate::memory::SECOND_NS;
 use crate::objects::ObjectId;
@@ -16,7 +17,7 @@ const TICK_NS: u64 = SECOND_NS / 100;
 type Content = fn(&Kernel) -> String;
 
 /// The files that describe the whole machine.
-const FILES: [(&str, Content); 22] = [
+const FILES: [(&str, Content); 23] = [
     ("cgroups", |_| CONTROLLERS.to_owned()),
     ("cpuinfo", |kernel| {
         let describe = |cpu| format!("processor\t: {cpu}\ncpu MHz\t\t: 2000.000\n\n");
@@ -48,6 +49,10 @@ const FILES: [(&str, Content); 22] = [
     ("sys/kernel/pid_max", |_| "4194304\n".to_owned()),
     ("sys/kernel/random/boot_id", |kernel| {
         kernel.hardware.boot.uuid() + "\n"
+    }),
+    ("sys/kernel/random/uuid", |kernel| {
+        // The digest changes with each call.
+        kernel.hardware.boot.derived_uuid(kernel.hardware.digest) + "\n"
     }),
     ("sys/net/core/somaxconn", |_| "4096\n".to_owned()),
     ("sys/vm/max_map_count", |_| "1048576\n".to_owned()),
@@ -134,13 +139,36 @@ impl Kernel<'_> {
         Ok(())
     }
 
+    /// For a prepared path: the file of `/proc` that it needs and that is not simulated. A process that
+    /// has ended or a closed descriptor is missing on Linux too.
+    pub(super) fn missing_proc_file(&self, path: &Path) -> Option<String> {
+        let names = below_proc(path).filter(|names| !names.contains(&".."))?;
+        let dir = self.system.sandbox.proc_dir();
+        let lacks = |names: &[&str]| !dir.has(Path::new(&names.join("/")));
+        let shown = match (self.process_named(names.first()?), &names[1..]) {
+            (None, _) => lacks(&names).then(|| names.join("/")),
+            (Some(_), ["net", name]) => lacks(&names[1..]).then(|| format!("net/{name}")),
+            (Some(id), [name, ..]) if !lacks(&names[..1]) && lacks(&names[..2]) => {
+                Some(format!("{}/{name}", if id == INIT { "1" } else { "PID" }))
+            }
+            (Some(_), _) => None,
+        };
+        Some(format!("/proc/{}", shown?))
+    }
+
     /// The socket, pipe or the like that a path such as `/proc/self/fd/1` leads to.
     pub(super) fn object_at(&self, path: &Path) -> Option<ObjectId> {
         let [process, "fd", descriptor] = below_proc(path)?[..] else {
             return None;
         };
-        let thread = self.thread_with_id(self.process_named(process)?)?;
-        let objects = &self.system.processes[&thread.process].objects;
-        objects.get(&descriptor.parse().ok()?).copied()
+        let processes = &self.system.processes;
+        let process = match (self.process_named(process)?, descriptor) {
+            // In a container, the output of process 1 is the log.
+            (INIT, "1" | "2") => {
+                (processes.values()).find(|it| it.parent.is_none() && it.job.is_none())?
+            }
+            (id, _) => &processes[&self.thread_with_id(id)?.process],
+        };
+        process.objects.get(&descriptor.parse().ok()?).copied()
     }
 }

@@ -9,10 +9,11 @@ use rustix::io::{Errno, Result};
 
 use super::address::{Address, LOOPBACK_V6};
 use super::socket::{Link, Socket};
-use super::{DONE, IN, Reply, require, when};
+use super::{Credentials, DONE, IN, Reply, require, when};
 use crate::memory::{Memory, SECOND_NS, time_words};
 
 const BUFFER_BYTES: i32 = 212_992;
+const NO_CREDENTIALS: Credentials = [0, u32::MAX, u32::MAX];
 
 enum Values {
     Flag,
@@ -133,8 +134,11 @@ impl Socket {
     pub fn set_option(&mut self, args: [u64; 6], memory: Memory) -> Result<Reply> {
         let ([_, level, name, _, len, _], at) = (args.map(|arg| arg as i32), args[3]);
         self.check_level(level)?;
+        let has_port = matches!(self.link, Link::Tcp(_))
+            || matches!(self.local, Address::Inet(local) if local.port() != 0);
         let options = &mut self.options;
         match (level, name) {
+            (SOL_IPV6, libc::IPV6_V6ONLY) if has_port => return Err(Errno::INVAL),
             (SOL_SOCKET, libc::SO_LINGER) => {
                 require(len >= 8, Errno::INVAL)?;
                 let [is_on, seconds]: [i32; 2] = memory.get(at)?;
@@ -173,8 +177,7 @@ impl Socket {
         DONE
     }
 
-    /// The peer of a Unix socket is taken to have the caller's user and group, which is `owner`.
-    pub fn get_option(&mut self, args: [u64; 6], memory: Memory, owner: [u32; 2]) -> Result<Reply> {
+    pub fn get_option(&mut self, args: [u64; 6], memory: Memory) -> Result<Reply> {
         let [_, level, name, at, len_at, _] = args;
         let (level, name, family) = (level as i32, name as i32, self.family());
         let is_inet = matches!(self.local, Address::Inet(_));
@@ -183,9 +186,13 @@ impl Socket {
         let int = |value: i32| value.to_ne_bytes().to_vec();
         let mut bytes = match (level, name) {
             (SOL_SOCKET, libc::SO_ERROR) => int(self.take_error().map_or(0, Errno::raw_os_error)),
-            // The process is 0, as for a peer in another namespace.
             (SOL_SOCKET, libc::SO_PEERCRED) => {
-                bytemuck::bytes_of(&[0, owner[0], owner[1]]).to_vec()
+                let credentials = match &self.link {
+                    Link::Unix(end) => &end.peer_credentials,
+                    Link::Listener(listener) if !is_inet => &listener.credentials,
+                    _ => &NO_CREDENTIALS,
+                };
+                bytemuck::bytes_of(credentials).to_vec()
             }
             (SOL_SOCKET, libc::SO_PROTOCOL) if self.style == libc::SOCK_DGRAM => {
                 int(when(is_inet, libc::SOL_UDP))

@@ -13,7 +13,8 @@ use super::options::Options;
 use super::tcp::{Connection, Phase};
 use super::unix::UnixEnd;
 use super::{
-    ANY, Context, DONE, IN, Kind, OPEN_FLAGS, OUT, ObjectId, Objects, Reply, refuse, require,
+    ANY, Context, Credentials, DONE, IN, Kind, OPEN_FLAGS, OUT, ObjectId, Objects, Reply, refuse,
+    require,
 };
 
 const BACKLOG_MAX: u32 = 4096;
@@ -38,6 +39,8 @@ pub enum Link {
 
 pub struct Listener {
     backlog: usize,
+    /// Those of the latest caller of `listen`.
+    pub credentials: Credentials,
     pub queue: VecDeque<ObjectId>,
 }
 
@@ -169,7 +172,7 @@ impl Objects {
                 Address::Unix(name) => self.unix_connect(id, &name, cx),
                 Address::Netlink => DONE,
             },
-            libc::SYS_listen => self.listen(id, (b as u32).min(BACKLOG_MAX) as usize),
+            libc::SYS_listen => self.listen(id, (b as u32).min(BACKLOG_MAX) as usize, cx),
             libc::SYS_accept => self.accept(id, b, c, 0, cx),
             libc::SYS_accept4 => self.accept(id, b, c, d as i32, cx),
             libc::SYS_shutdown => self.shutdown(id, b as i32),
@@ -186,7 +189,7 @@ impl Objects {
             libc::SYS_setsockopt => socket
                 .set_option(call.args, memory)
                 .inspect(|_| self.drive(id)),
-            libc::SYS_getsockopt => socket.get_option(call.args, memory, cx.owner),
+            libc::SYS_getsockopt => socket.get_option(call.args, memory),
             libc::SYS_recvfrom => self.socket_transfer(id, IN, call.args, cx),
             libc::SYS_sendto => self.socket_transfer(id, OUT, call.args, cx),
             libc::SYS_recvmsg => self.message_transfer(id, IN, call.args, cx),
@@ -195,12 +198,13 @@ impl Objects {
         }
     }
 
-    fn listen(&mut self, id: ObjectId, backlog: usize) -> Result<Reply> {
+    fn listen(&mut self, id: ObjectId, backlog: usize, cx: &Context) -> Result<Reply> {
         let socket = self.socket(id)?;
         match (&mut socket.link, &socket.local) {
             (Link::Datagrams(_), _) => return Err(Errno::OPNOTSUPP),
             (Link::Listener(listener), _) => {
                 listener.backlog = backlog;
+                listener.credentials = cx.credentials;
                 return DONE;
             }
             (Link::None, &Address::Inet(UNBOUND)) => self.bind_port(id, UNBOUND)?,
@@ -210,6 +214,7 @@ impl Objects {
         }
         *self.link(id)? = Link::Listener(Listener {
             backlog,
+            credentials: cx.credentials,
             queue: VecDeque::new(),
         });
         DONE

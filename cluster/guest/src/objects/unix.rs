@@ -11,8 +11,8 @@ use super::attachments::Attachments;
 use super::socket::{Link, Socket};
 use super::transfer::Transfer;
 use super::{
-    ANY, Context, DONE, ERR, HUP, IN, Kind, OPEN_FLAGS, OUT, ObjectId, Objects, RDHUP, Reply,
-    require, when,
+    ANY, Context, Credentials, DONE, ERR, HUP, IN, Kind, OPEN_FLAGS, OUT, ObjectId, Objects, RDHUP,
+    Reply, require, when,
 };
 
 const CAPACITY: usize = 208 << 10;
@@ -22,6 +22,8 @@ const MESSAGES_MAX: usize = 256;
 pub struct UnixEnd {
     peer: ObjectId,
     pub peer_name: Address,
+    /// As of the peer's `connect`, `listen` or `socketpair`.
+    pub peer_credentials: Credentials,
     pub error: Option<Errno>,
     bytes: VecDeque<u8>,
     /// The lengths of the messages in `bytes`. A stream has none.
@@ -34,10 +36,11 @@ pub struct UnixEnd {
 }
 
 impl UnixEnd {
-    fn link(peer: ObjectId, peer_name: Address) -> Link {
+    fn link(peer: ObjectId, peer_name: Address, peer_credentials: Credentials) -> Link {
         Link::Unix(UnixEnd {
             peer,
             peer_name,
+            peer_credentials,
             error: None,
             bytes: VecDeque::new(),
             lengths: VecDeque::new(),
@@ -105,7 +108,8 @@ impl Objects {
         let [first, second] = self.next_pair();
         for peer in [second, first] {
             let unnamed = Address::Unix(Vec::new());
-            let socket = Socket::new(style, unnamed.clone(), UnixEnd::link(peer, unnamed));
+            let link = UnixEnd::link(peer, unnamed.clone(), cx.credentials);
+            let socket = Socket::new(style, unnamed, link);
             self.open(Kind::Socket(socket), flags);
         }
         Ok(Reply::opens_pair([first, second], flags, at))
@@ -145,18 +149,20 @@ impl Objects {
         let key = cx.socket_file.as_deref().unwrap_or(name);
         let server = *self.unix_names.get(key).ok_or(Errno::CONNREFUSED)?;
         require(self.socket(id)?.style == SOCK_STREAM, Errno::PROTOTYPE)?;
-        if self.listener(server).ok_or(Errno::CONNREFUSED)?.is_full() {
+        let listener = self.listener(server).ok_or(Errno::CONNREFUSED)?;
+        let server_credentials = listener.credentials;
+        if listener.is_full() {
             return self.wait(id, OUT, cx);
         }
         let socket = self.socket(id)?;
         let link = match socket.link {
-            Link::None => UnixEnd::link(id, socket.local.clone()),
+            Link::None => UnixEnd::link(id, socket.local.clone(), cx.credentials),
             Link::Listener(_) => return Err(Errno::INVAL),
             _ => return Err(Errno::ISCONN),
         };
         let name = self.socket(server)?.local.clone();
         let child = self.open_child(server, Socket::new(SOCK_STREAM, name.clone(), link));
-        *self.link(id)? = UnixEnd::link(child, name);
+        *self.link(id)? = UnixEnd::link(child, name, server_credentials);
         self.listener(server)
             .expect("it had room")
             .queue

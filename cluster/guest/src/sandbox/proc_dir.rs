@@ -22,6 +22,10 @@ impl ProcDir {
         fs::create_dir_all(self.0.join(path))
     }
 
+    pub fn has(&self, path: &Path) -> bool {
+        self.0.join(path).symlink_metadata().is_ok()
+    }
+
     pub fn file(&self, path: &Path, content: &[u8]) -> io::Result<()> {
         self.replace(path, |new| fs::write(new, content))
     }

@@ -14,6 +14,7 @@
 #include <sys/epoll.h>
 #include <sys/eventfd.h>
 #include <sys/ioctl.h>
+#include <sys/prctl.h>
 #include <sys/sendfile.h>
 #include <sys/shm.h>
 #include <sys/signalfd.h>
@@ -402,6 +403,60 @@ static void questions(void) {
     FAILS(setsockopt(tcp_socket(0), SOL_SOCKET, 999, sent, 4), ENOPROTOOPT);
 }
 
+static void late_ipv6_only(void) {
+    int on = 1;
+    for (int type = SOCK_STREAM; type <= SOCK_DGRAM; type++) {
+        struct sockaddr_in6 any = {AF_INET6};
+        int fd = socket(AF_INET6, type, 0), value = 0;
+        assert(!setsockopt(fd, SOL_IPV6, IPV6_V6ONLY, &value, 4) && !bind(fd, (void *)&any, sizeof any));
+        FAILS(setsockopt(fd, SOL_IPV6, IPV6_V6ONLY, &on, 4), EINVAL);
+        assert(!getsockopt(fd, SOL_IPV6, IPV6_V6ONLY, &value, &(socklen_t){4}) && !value);
+    }
+}
+
+static int has_peer(int fd, pid_t process, uid_t user) {
+    struct ucred peer;
+    assert(!getsockopt(fd, SOL_SOCKET, SO_PEERCRED, &peer, &(socklen_t){sizeof peer}));
+    return peer.pid == process && peer.uid == user;
+}
+
+static void peer_credentials(void) {
+    struct sockaddr_un at = {AF_UNIX, "credentials"};
+    int listener = socket(AF_UNIX, SOCK_STREAM, 0), pair[2], status;
+    assert(has_peer(listener, 0, -1) && has_peer(socket(AF_INET, SOCK_STREAM, 0), 0, -1));
+    assert(!bind(listener, (void *)&at, sizeof at) && !listen(listener, 1) && !socketpair(AF_UNIX, SOCK_STREAM, 0, pair));
+    assert(has_peer(listener, getpid(), geteuid()));
+    pid_t child = fork();
+    if (!child) {
+        int fd = socket(AF_UNIX, SOCK_STREAM, 0);
+        _exit(connect(fd, (void *)&at, sizeof at) || !has_peer(fd, getppid(), geteuid()) || !has_peer(pair[0], getppid(), geteuid()));
+    }
+    assert(wait(&status) == child && !status && has_peer(accept(listener, 0, 0), child, geteuid()));
+}
+
+static void note_child(int signal) {}
+
+static void subreaper(void) {
+    int value, status, gate[2];
+    pid_t reaper = getpid();
+    sigset_t blocked, none;
+    assert(!prctl(PR_SET_CHILD_SUBREAPER, 1) && !prctl(PR_GET_CHILD_SUBREAPER, &value) && value && !pipe(gate));
+    if (!fork()) {
+        assert(!prctl(PR_GET_CHILD_SUBREAPER, &value) && !value);
+        if (fork()) _exit(0);
+        // The pause lets a simulated reaper begin its wait first.
+        assert(read(gate[0], &value, 1) == 1 && !usleep(1000));
+        _exit(getppid() == reaper ? 7 : 1);
+    }
+    assert(wait(&status) > 0 && !status);
+    sigemptyset(&none), sigemptyset(&blocked), sigaddset(&blocked, SIGCHLD);
+    sigprocmask(SIG_BLOCK, &blocked, 0), signal(SIGCHLD, note_child);
+    assert(write(gate[1], "x", 1) == 1);
+    FAILS(sigsuspend(&none), EINTR);
+    assert(wait(&status) > 0 && WEXITSTATUS(status) == 7);
+    FAILS(wait(0), ECHILD);
+}
+
 int main(int argc, char **argv) {
     assert(argc < 3 || !chdir(argv[2]));
 #define CASE(name) if (!strcmp(argv[1], #name)) name(), puts("ok")
@@ -421,4 +476,7 @@ int main(int argc, char **argv) {
     CASE(segments);
     CASE(socket_files);
     CASE(questions);
+    CASE(late_ipv6_only);
+    CASE(peer_credentials);
+    CASE(subreaper);
 }

@@ -131,15 +131,17 @@ impl Kernel<'_> {
     ) -> Option<Handled> {
         let thread = &mut self.system.threads[self.system.current];
         let tracee = thread.tracee;
+        let process = &self.system.processes[&thread.process];
+        let [user, group] = process.identity.effective();
         let mut context = Context {
             memory,
             socket_file,
-            table: &self.system.processes[&thread.process].objects,
+            table: &process.objects,
             is_open: &|descriptor| is_open(tracee, descriptor),
             now_ns: self.hardware.now_ns,
             wall_offset_ns: self.hardware.wall_offset_ns,
             boot_ns: self.hardware.boot.at_ns,
-            owner: self.system.processes[&thread.process].identity.effective(),
+            credentials: [process.id, user, group],
             progress: &mut thread.progress,
         };
         let reply = self.hardware.objects.call(call, &mut context)?;

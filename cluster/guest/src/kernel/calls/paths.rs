@@ -110,8 +110,17 @@ impl Kernel<'_> {
         {
             path = dir.join(path);
         }
-        self.prepare_path(&path)?;
+        self.prepare_or_refuse(&path)?;
         Ok(State::Continues)
+    }
+
+    /// The call goes on in either case, and finds no file if that is refused.
+    fn prepare_or_refuse(&mut self, path: &Path) -> io::Result<()> {
+        self.prepare_path(path)?;
+        if let Some(name) = self.missing_proc_file(path) {
+            self.report_refusal(&name);
+        }
+        Ok(())
     }
 
     /// `path` is in the data directory, and has no symbolic links.
@@ -184,7 +193,7 @@ impl Kernel<'_> {
                     ..place
                 });
             }
-            self.prepare_path(&path)?;
+            self.prepare_or_refuse(&path)?;
             let dir = self.system.sandbox.open_dir(parent).map_err(lookup_error)?;
             let status =
                 match retry_on_intr(|| rustix::fs::statat(&dir, name, AtFlags::SYMLINK_NOFOLLOW)) {

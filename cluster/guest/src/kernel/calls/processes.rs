@@ -115,8 +115,14 @@ impl Kernel<'_> {
             // A process that is not dumpable would hide from its tracer.
             PR_SET_DUMPABLE | PR_SET_THP_DISABLE | PR_SET_TIMERSLACK | PR_SET_VMA
             | PR_SET_PTRACER => SUCCESS,
-            // No process has capabilities, and process 1 reaps the orphans.
-            PR_CAPBSET_DROP | PR_SET_CHILD_SUBREAPER => SUCCESS,
+            // No process has capabilities.
+            PR_CAPBSET_DROP => SUCCESS,
+            PR_GET_CHILD_SUBREAPER => Ok(State::Continues),
+            PR_SET_CHILD_SUBREAPER => {
+                self.real(SYS_prctl, call.args)?;
+                self.process().is_subreaper = call.args[1] != 0;
+                SUCCESS
+            }
             PR_SET_KEEPCAPS => {
                 self.process().identity.keep_capabilities(call.args[1] != 0);
                 SUCCESS

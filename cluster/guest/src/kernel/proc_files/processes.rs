@@ -12,7 +12,7 @@ use crate::tracee::{InnerIds, Tracee};
 
 /// The process that adopts orphans. On the host it is a copy of the simulator, so all that is shown
 /// of it is made up.
-const INIT: u64 = 1;
+pub(super) const INIT: u64 = 1;
 /// The entries that a listing of a process's directory shows. The others cost more to prepare.
 const LISTED: [&str; 5] = ["cmdline", "comm", "stat", "statm", "status"];
 
