@@ -9,7 +9,7 @@ use flate2::bufread::MultiGzDecoder;
 use ruzstd::decoding::{FrameDecoder, StreamingDecoder};
 
 use super::cache::Cache;
-use super::{BYTES_MAX, resolve};
+use super::{ARCHIVE_ENDINGS, BYTES_MAX, resolve};
 
 const GZIP: &[u8] = b"\x1f\x8b";
 const ZSTD: &[u8] = b"\x28\xb5\x2f\xfd";
@@ -102,7 +102,9 @@ impl<R: BufRead> Read for ZstdFrames<R> {
 impl Blobs {
     pub fn open(path: &Path, cache: &Cache) -> Result<Blobs, String> {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let stem = name.split('.').next().unwrap_or_default().to_owned();
+        let endings = ARCHIVE_ENDINGS.iter().rev();
+        let stem = endings.fold(&*name, |name, it| name.strip_suffix(it).unwrap_or(name));
+        let stem = stem.to_owned();
         let status = path
             .metadata()
             .map_err(|error| format!("cannot read it: {error}"))?;

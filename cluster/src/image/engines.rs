@@ -56,7 +56,7 @@ pub fn export(name: &str, cache: &Cache) -> Result<Image, String> {
         return Err("it is no path that exists, and no valid name".to_owned());
     }
     if TRANSPORTS.iter().any(|it| name.starts_with(it)) {
-        return copy_with_skopeo(name, cache);
+        return copy_with_skopeo(&without_tag_before_digest(name), cache);
     }
     let mut failures = Vec::new();
     for engine in ENGINES {
@@ -86,6 +86,17 @@ pub fn export(name: &str, cache: &Cache) -> Result<Image, String> {
          `docker save` or an OCI layout in `images`{download}",
         failures.join("; ")
     ))
+}
+
+/// Docker ignores the tag of `NAME:TAG@DIGEST`, and skopeo refuses such a name.
+fn without_tag_before_digest(source: &str) -> String {
+    let Some((name, digest)) = source.split_once('@') else {
+        return source.to_owned();
+    };
+    // The other colons end the transport, or come before a registry's port.
+    let tagged =
+        (name.rsplit_once(':')).filter(|(rest, tag)| rest.contains(':') && !tag.contains('/'));
+    format!("{}@{digest}", tagged.map_or(name, |(rest, _)| rest))
 }
 
 fn copy_with_skopeo(source: &str, cache: &Cache) -> Result<Image, String> {
@@ -119,4 +130,20 @@ fn save_once(
     let image = cache.unpack(name, &blobs, &only_image(manifests::list(&blobs)?)?)?;
     cache.add_alias(id, &image)?;
     Ok(image)
+}
+
+#[test]
+fn skopeo_gets_a_tag_or_a_digest_but_never_both() {
+    for (name, expected) in [
+        ("docker://db:1@sha256:0", "docker://db@sha256:0"),
+        (
+            "docker://hub:50/db:1@sha256:0",
+            "docker://hub:50/db@sha256:0",
+        ),
+        ("docker://hub:50/db@sha256:0", "docker://hub:50/db@sha256:0"),
+        ("docker-daemon:db@sha256:0", "docker-daemon:db@sha256:0"),
+        ("docker://db:1", "docker://db:1"),
+    ] {
+        assert_eq!(without_tag_before_digest(name), expected);
+    }
 }

@@ -12,7 +12,7 @@ mod layers;
 mod manifests;
 mod paths;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -124,10 +124,19 @@ fn names_of(images: &[Listed]) -> String {
     excerpt(&Vec::from_iter(names.cloned()).join(", "), NAMES_CHARS_MAX)
 }
 
-/// The one image that can run here. It may be listed under several names.
+/// The one image that can run here. It may be listed under several names. Of the entries of an index that
+/// fit equally well, the first counts, as the OCI specification says.
 fn only_image(all: Vec<Listed>) -> Result<Listed, String> {
     let (mut native, foreign): (Vec<_>, Vec<_>) =
         all.into_iter().partition(|it| it.platform == PLATFORM);
+    native.sort_by_key(|image| (image.missing.is_some(), image.fit.clone()));
+    let mut indexes = BTreeSet::new();
+    native.retain(|image| {
+        image
+            .index
+            .clone()
+            .is_none_or(|index| indexes.insert(index))
+    });
     match (&native[..], foreign.first()) {
         ([], None) => Err("it has no image".to_owned()),
         ([], Some(other)) => Err(format!(
@@ -135,7 +144,10 @@ fn only_image(all: Vec<Listed>) -> Result<Listed, String> {
             other.platform
         )),
         ([first, rest @ ..], _) if rest.iter().all(|it| it.digest == first.digest) => {
-            Ok(native.swap_remove(0))
+            match &first.missing {
+                Some(file) => Err(format!("it lacks {file}, its manifest for {PLATFORM}")),
+                None => Ok(native.swap_remove(0)),
+            }
         }
         _ => Err(format!(
             "it has several images ({}); list it in `images`, and give one of those names",
