@@ -153,13 +153,14 @@ impl ClusterFile {
     pub fn given_files(&self, dir: &Path) -> Vec<(PathBuf, PathBuf)> {
         let images = self.all_commands().flat_map(|command| &command.image);
         let mounts = BTreeSet::from_iter(images.flat_map(|image| &image.mounts));
-        let secrets = self.secrets.iter().map(|secret| (secret, secret));
+        let mounts = mounts.into_iter().map(|(to, from)| (to, from, false));
+        let secrets = self.secrets.iter().map(|secret| (secret, secret, true));
         let mut files = Vec::new();
-        for (target, source) in mounts.into_iter().chain(secrets) {
+        for (target, source, follows_links) in mounts.chain(secrets) {
             let source = dir.join(source);
-            // A mount follows links too, and reports what can't be read.
+            // A mount reports what can't be read.
             let entries = WalkDir::new(&source)
-                .follow_links(true)
+                .follow_links(follows_links)
                 .into_iter()
                 .flatten();
             for file in entries.filter(|entry| entry.file_type().is_file()) {

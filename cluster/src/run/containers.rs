@@ -19,6 +19,11 @@ const DEFAULT_VOLUME: &str = "/data";
 const INSTRUMENTATION: &str = "/usr/lib/libvoidstar.so";
 /// Where programs that are linked with that library still find it.
 const LIBRARY_DIR: &str = "/run/afterimage/lib";
+/// Like the root of a disk that is one volume.
+const VOLUME_ROOT: LayerEntry = LayerEntry::Dir {
+    mode: 0o700,
+    is_opaque: false,
+};
 
 /// An image as one table of the cluster file uses it.
 pub struct Prepared {
@@ -106,9 +111,13 @@ fn hash_of(layer: &Layer, below: &Path) -> String {
     let mut hash = Xxh3::new();
     for (path, entry) in subtree(layer, below) {
         hash.update(path.as_os_str().as_encoded_bytes());
-        if let LayerEntry::File { mode, bytes } = entry {
-            hash.update(&mode.to_le_bytes());
-            hash.update(bytes);
+        match entry {
+            LayerEntry::File { mode, bytes } => {
+                hash.update(&mode.to_le_bytes());
+                hash.update(bytes);
+            }
+            LayerEntry::Link(target) => hash.update(target.as_os_str().as_encoded_bytes()),
+            _ => {}
         }
     }
     format!("{:#018x}", hash.digest())
@@ -170,7 +179,7 @@ impl Prepared {
                     .replace('%', "%%")
                     .replace('/', "%")
                     .into();
-                disk_files.insert(name.clone(), files.entry(volume, &mut budget)?);
+                disk_files.insert(name.clone(), VOLUME_ROOT);
                 named.push((volume.clone(), name.clone()));
             }
             let tree = files.tree(volume, &mut budget);
@@ -242,10 +251,14 @@ impl Prepared {
     ) -> Result<Program, String> {
         let config = &self.image.config;
         let fill = |word: &String| fill_data_of_image(word, &self.first_volume.to_string_lossy());
-        let mut args = match &command.entrypoint {
+        let mut args: Vec<String> = match &command.entrypoint {
             Some(own) => own.iter().map(fill).collect(),
             None => config.entrypoint.clone().unwrap_or_default(),
         };
+        // This is Docker's way to say that there is no entrypoint.
+        if args == [""] {
+            args.clear();
+        }
         args.extend(command.args.iter().map(fill));
         if command.entrypoint.is_none() && command.args.is_empty() {
             args.extend(config.cmd.iter().flatten().cloned());

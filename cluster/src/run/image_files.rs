@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, Metadata};
+use std::io;
 use std::ops::Bound;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -42,17 +43,12 @@ impl CopyBudget {
         Ok(())
     }
 
-    fn read(&mut self, real: &Path, status: &Metadata) -> Result<LayerEntry, String> {
+    fn read(&mut self, real: &Path, status: &Metadata, mode: u32) -> Result<LayerEntry, String> {
         self.spend(if status.is_file() { status.len() } else { 0 })?;
         let unreadable = |error| format!("cannot read {}: {error}", real.display());
-        // The umask of a checkout must not change a run.
-        let mode = match status.permissions().mode() {
-            mode if mode & 0o044 == 0 => mode & 0o100 | 0o600,
-            mode if mode & 0o100 == 0 => 0o644,
-            _ => 0o755,
-        };
         if status.is_dir() {
-            Ok(plain_dir())
+            let is_opaque = false;
+            Ok(LayerEntry::Dir { mode, is_opaque })
         } else if status.is_file() {
             let bytes = fs::read(real).map_err(unreadable)?.into();
             Ok(LayerEntry::File { mode, bytes })
@@ -67,10 +63,12 @@ impl CopyBudget {
     }
 }
 
-fn plain_dir() -> LayerEntry {
-    LayerEntry::Dir {
-        mode: 0o755,
-        is_opaque: false,
+/// The mode of a host's file in a mount. The umask of a checkout must not change a run.
+fn mounted_mode(status: &Metadata) -> u32 {
+    match status.permissions().mode() {
+        mode if mode & 0o044 == 0 => mode & 0o100 | 0o600,
+        mode if mode & 0o100 == 0 => 0o644,
+        _ => 0o755,
     }
 }
 
@@ -119,9 +117,12 @@ impl ImageFiles {
 
     /// The same path without links.
     pub fn resolve(&self, path: &Path) -> Result<PathBuf, String> {
-        image::resolve(path, |path| {
-            let is_shown = !self.layer.contains_key(path) && self.in_image(path).is_some();
-            is_shown.then(|| self.real(path).read_link().ok())?
+        image::resolve(path, |path| match self.layer.get(path) {
+            Some(LayerEntry::Link(target)) => Some(target.clone()),
+            Some(_) => None,
+            None => self
+                .in_image(path)
+                .and_then(|_| self.real(path).read_link().ok()),
         })
     }
 
@@ -179,7 +180,11 @@ impl ImageFiles {
         }
         let status = self.in_image(path);
         let status = status.ok_or_else(|| format!("{} has disappeared", path.display()))?;
-        budget.read(&self.real(path), &status)
+        budget.read(
+            &self.real(path),
+            &status,
+            status.permissions().mode() & 0o1777,
+        )
     }
 
     /// All that is below a directory.
@@ -224,27 +229,35 @@ impl ImageFiles {
             self.layer.remove(&hidden);
         }
         self.sources.insert(target.clone(), source.to_owned());
-        self.copy(source, &target, budget)
+        self.copy(source, source.metadata(), &target, budget)
     }
 
-    /// It follows the host's links, so the layer gets none.
+    /// As in a bound directory, a link below the source stays one, and leads to the container's files.
     fn copy(
         &mut self,
         source: &Path,
+        status: io::Result<Metadata>,
         target: &Path,
         budget: &mut CopyBudget,
     ) -> Result<(), String> {
-        let status = source.metadata();
         let status =
             status.map_err(|error| format!("cannot read {}: {error}", source.display()))?;
-        self.layer
-            .insert(target.to_owned(), budget.read(source, &status)?);
+        self.layer.insert(
+            target.to_owned(),
+            budget.read(source, &status, mounted_mode(&status))?,
+        );
         if status.is_dir() {
             for hidden in self.list(target)? {
                 self.layer.insert(hidden, LayerEntry::Removed);
             }
             for name in names_in(source)? {
-                self.copy(&source.join(&name), &target.join(&name), budget)?;
+                let inner = source.join(&name);
+                self.copy(
+                    &inner,
+                    inner.symlink_metadata(),
+                    &target.join(&name),
+                    budget,
+                )?;
             }
         }
         Ok(())

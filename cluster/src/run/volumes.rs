@@ -4,9 +4,9 @@ use std::io;
 
 use afterimage_disk::disk::SimFs;
 use afterimage_disk::fs::{FileExt, Fs};
-use afterimage_guest::{Layer, LayerEntry};
+use afterimage_guest::{Layer, LayerEntry, Machine};
 
-pub(super) fn fill(disk: &SimFs, files: &Layer) -> io::Result<()> {
+pub(super) fn fill(disk: &SimFs, files: &Layer, machine: &mut Machine) -> io::Result<()> {
     if files.is_empty() {
         return Ok(());
     }
@@ -18,6 +18,9 @@ pub(super) fn fill(disk: &SimFs, files: &Layer) -> io::Result<()> {
             LayerEntry::Link(target) => process.symlink(&target.to_string_lossy(), path)?,
             LayerEntry::HardLink(target) => process.link(target, path)?,
             LayerEntry::Socket | LayerEntry::Removed => {}
+        }
+        if let LayerEntry::Dir { mode, .. } | LayerEntry::File { mode, .. } = entry {
+            machine.set_file_mode(process.id(path)?, *mode);
         }
     }
     disk.sync_all();

@@ -19,8 +19,9 @@ const EXPIRE_EVERY_US: u64 = 200_000;
 
 impl ProgramRun {
     pub(super) fn fill_new_disk(&mut self, node: NodeId) {
-        let files = &self.guests[node].software.disk_files;
-        let written = volumes::fill(&self.world.machine(node).disk, files);
+        let guest = &mut self.guests[node];
+        let disk = &self.world.machine(node).disk;
+        let written = volumes::fill(disk, &guest.software.disk_files, &mut guest.machine);
         self.unless_broken(node, written.map_err(Into::into));
     }
 
