@@ -3,7 +3,9 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::mem;
 
-use super::log_excerpt::{Excerpt, LogLine, PAUSE_US, is_complaint, is_fatal, is_frame};
+use super::log_excerpt::{
+    Excerpt, LogLine, PAUSE_US, is_closing, is_complaint, is_fatal, is_frame,
+};
 use crate::model::GuestRole;
 
 /// The logs of one quotation share about this many lines, but each has at least two.
@@ -15,6 +17,8 @@ const LANDMARKS_MAX: usize = 2000;
 const LANDMARK_LINES: u64 = 4;
 /// The signature of a failure comes from so many last lines.
 const SIGNATURE_LINES: usize = 100;
+/// The complaints that have led to a closing line are among so many lines before it.
+const CAUSE_LINES: usize = 12;
 
 #[derive(Default)]
 pub(super) struct LogTail {
@@ -78,7 +82,46 @@ impl LogTail {
     pub fn last_words(&self) -> Vec<String> {
         let mut words = self.final_lines();
         words.extend(self.overlooked_reason(&words));
+        words.extend(self.reasons_before_closing(&words));
         words
+    }
+
+    /// If the `words` say only that the program ends: the last line that says more, and the complaints
+    /// just before that. The first of those is often the cause, and the others its consequences.
+    fn reasons_before_closing(&self, words: &[String]) -> Vec<String> {
+        let is_reason = |line: &String| is_complaint(line) && !is_closing(line);
+        let closing = Vec::from_iter(words.iter().filter(|line| is_closing(line)));
+        if closing.is_empty() || words.iter().any(is_reason) {
+            return Vec::new();
+        }
+        // An orderly shutdown may follow the complaint.
+        let closing = closing
+            .iter()
+            .find(|line| is_complaint(line))
+            .unwrap_or(&closing[0]);
+        let recent = self.lines.iter().rev().take(SIGNATURE_LINES);
+        let mut earlier = recent
+            .skip_while(|line| line.text.trim() != closing.trim())
+            .filter(|line| {
+                !line.text.is_empty() && !is_frame(&line.text) && !is_closing(&line.text)
+            });
+        let Some(last) = earlier.next() else {
+            return Vec::new();
+        };
+        let burst = earlier
+            .take(CAUSE_LINES)
+            .take_while(|line| line.time_us + PAUSE_US > last.time_us);
+        let complaints = burst.filter(|line| is_complaint(&line.text));
+        let mut reasons = Vec::from_iter(
+            [last]
+                .into_iter()
+                .chain(complaints)
+                .map(|it| it.text.clone()),
+        );
+        reasons.retain(|line| !words.contains(line));
+        reasons.dedup();
+        reasons.reverse();
+        reasons
     }
 
     /// The last complaint, if it is indented and comes after the final lines, or if those have none.
@@ -199,6 +242,16 @@ mod tests {
             ("Starting|    the ID is short", "Starting|the ID is short"),
             ("cannot open it|Shutdown", "Shutdown|cannot open it"),
             ("cannot dial|cannot open it", "cannot open it"),
+            ("up|no magic|[ERROR] Aborting", "[ERROR] Aborting|no magic"),
+            (
+                "up|[ERROR] bad page|rolls back|[ERROR] no engine|[ERROR] [Server] Aborting|frees memory|db: Shutdown complete",
+                "db: Shutdown complete|[ERROR] [Server] Aborting|[ERROR] bad page|[ERROR] no engine",
+            ),
+            (
+                "Wrong signature|7:M 01 Jan # Fatal error loading the DB, check server logs. Exiting.",
+                "7:M 01 Jan # Fatal error loading the DB, check server logs. Exiting.|Wrong signature",
+            ),
+            ("up|invalid checksum, exiting", "invalid checksum, exiting"),
             (
                 "Error starting:|  invalid ID|  at Error.raise",
                 "Error starting:|invalid ID",

@@ -29,6 +29,19 @@ const FATAL: &[&str] = &[
     "unrecoverable",
 ];
 const TROUBLE: &[&str] = &["cannot", "could", "error", "fail", "invalid", "unable"];
+/// The beginnings of the words with which a program announces its end.
+const ENDINGS: &[&str] = &[
+    "abort", "bye", "exit", "giving", "quit", "shut", "stop", "terminat",
+];
+/// The beginnings of the other words of such a line that gives no reason.
+#[rustfmt::skip]
+const FILLERS: &[&str] = &[
+    "above", "because", "cannot", "check", "code", "complete", "continue", "crit", "detail", "down", "earlier",
+    "emerg", "erro", "fail", "fatal", "info", "level", "load", "logs", "message", "more", "note", "previous",
+    "process", "program", "serv", "start", "status", "time", "unable", "unrecoverable", "warn", "will", "with",
+];
+/// A shorter word may be a part of a date, or a letter for the level.
+const WORD_CHARS_MIN: usize = 4;
 
 pub(super) struct LogLine {
     /// Counts all lines of the process, so a gap shows that some were dropped.
@@ -67,6 +80,26 @@ fn has_word(line: &str, beginnings: &[&str], ending: &str) -> bool {
 
 pub(super) fn is_fatal(line: &str) -> bool {
     has_word(line, FATAL, "exception")
+}
+
+pub(super) fn is_panic(line: &str) -> bool {
+    has_word(line, &["assertion", "panic"], "exception")
+}
+
+/// Whether the line only says that the program ends, as `[ERROR] Aborting` does.
+pub(super) fn is_closing(line: &str) -> bool {
+    // What comes before the last of these may name the program or its module.
+    let message = ["] ", ": ", " - "].iter().fold(line, |text, border| {
+        text.rsplit_once(border).map_or(text, |(_, rest)| rest)
+    });
+    let message = message.to_lowercase();
+    let words = message.split(|c: char| !c.is_alphanumeric());
+    let mut words = words.filter(|word| word.chars().all(char::is_alphabetic));
+    let is_among = |word: &str, all: &[&str]| all.iter().any(|it| word.starts_with(it));
+    words.clone().any(|word| is_among(word, ENDINGS))
+        && words.all(|word| {
+            word.len() < WORD_CHARS_MIN || is_among(word, ENDINGS) || is_among(word, FILLERS)
+        })
 }
 
 fn is_trouble(line: &str) -> bool {
