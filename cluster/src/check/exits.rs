@@ -8,6 +8,7 @@ use afterimage_host::NodeId;
 use afterimage_sim::report::Finding;
 use afterimage_sim::verdict::RuleId;
 
+use super::supervisor::Supervision;
 use crate::model::Exemption;
 
 /// An injected error or a full disk excuses an exit until the node has run for this long at full speed.
@@ -100,6 +101,12 @@ impl Circumstances {
     }
 }
 
+/// A supervisor restarts a program after a crash too, but the crash is still a bug.
+fn is_crash(signal: Option<i32>) -> bool {
+    MISTAKES.iter().any(|(mistake, _)| signal == Some(*mistake))
+        || matches!(signal, Some(libc::SIGABRT | libc::SIGTRAP))
+}
+
 pub(crate) fn name_of_mistake(signal: i32) -> &'static str {
     let found = MISTAKES.iter().find(|(number, _)| *number == signal);
     found.map_or("a signal", |(_, name)| name)
@@ -125,30 +132,60 @@ pub(crate) struct NodeExit {
     pub has_ever_worked: bool,
     /// This process is a later one, and has not survived its start.
     pub is_restarting: bool,
+    /// Its last words tell of a panic or a failed assertion.
+    pub has_panicked: bool,
 }
 
 pub(crate) enum ExitVerdict {
-    Excused(Finding, Exemption),
+    /// `wait_us` is the supervisor's pause, if it is the restart policy that excuses the exit.
+    Excused {
+        found: Finding,
+        exemption: Exemption,
+        wait_us: Option<u64>,
+    },
     /// The setup is wrong, so the run proves nothing.
     NeverWorked,
     Broken(Finding),
 }
 
 impl NodeExit {
-    pub fn check(&self) -> ExitVerdict {
+    /// `supervise` is asked only about an exit that no fault excuses, and that is no crash.
+    pub fn check(&self, supervise: impl FnOnce() -> Supervision) -> ExitVerdict {
         let NodeExit { node, status, .. } = *self;
         let (rule, what) = if self.is_restarting {
             (RuleId::NodeRestarts, "does not start again")
         } else {
             (RuleId::NodeStaysUp, "has exited by itself")
         };
-        let found = Finding::of_node(node, rule, format!("n{node} {what} ({status})"));
+        let mut found = Finding::of_node(node, rule, format!("n{node} {what} ({status})"));
         // A shell reports the signal of its child as an exit code.
         let signal = status.signal().or(status.code().map(|code| code - 128));
-        match self.circumstances.of_end(signal) {
-            Some(exemption) => ExitVerdict::Excused(found, exemption),
-            None if self.has_ever_worked => ExitVerdict::Broken(found),
-            None => ExitVerdict::NeverWorked,
+        if let Some(exemption) = self.circumstances.of_end(signal) {
+            return ExitVerdict::Excused {
+                found,
+                exemption,
+                wait_us: None,
+            };
+        }
+        match (!is_crash(signal)).then(supervise) {
+            Some(Supervision::Restart { wait_us }) => {
+                let exemption = Exemption {
+                    reason: "which its `restart` policy allows",
+                    warns: self.has_panicked,
+                };
+                return ExitVerdict::Excused {
+                    found,
+                    exemption,
+                    wait_us: Some(wait_us),
+                };
+            }
+            Some(Supervision::Loop) => found.detail += ", in a loop of restarts",
+            Some(Supervision::NotCovered) | None => {}
+        }
+        if self.has_ever_worked {
+            ExitVerdict::Broken(found)
+        } else {
+            ExitVerdict::NeverWorked
         }
     }
 }

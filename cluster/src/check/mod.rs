@@ -13,5 +13,6 @@ pub(crate) mod nodes;
 pub(crate) mod own_work;
 pub(crate) mod panics;
 pub(crate) mod service;
+pub(crate) mod supervisor;
 pub(crate) mod survivors;
 pub(crate) mod wrong_read;

@@ -8,7 +8,7 @@ use afterimage_host::NodeId;
 
 use super::{VariableSources, VariableValues};
 use crate::known::KnownText;
-use crate::model::{AdapterSetup, Fault, GuestRole, Runbook, index_of};
+use crate::model::{AdapterSetup, Fault, GuestRole, RestartPolicy, Runbook, index_of};
 
 #[derive(Debug)]
 pub struct ClusterFile {
@@ -75,6 +75,7 @@ pub struct Host {
     pub after: Vec<usize>,
     /// It runs beside the machine's program, and succeeds once the machine is up.
     pub health: Option<MachineCommand>,
+    pub restart: RestartPolicy,
 }
 
 /// The image of a program, and what the file changes of its configuration.

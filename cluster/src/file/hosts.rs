@@ -4,7 +4,7 @@ use toml::Spanned;
 
 use super::program::{FileContext, Placed};
 use super::{Host, Mistake, mistake};
-use crate::model::GuestRole;
+use crate::model::{GuestRole, RestartPolicy};
 
 impl Host {
     pub(super) fn plain(role: GuestRole) -> Host {
@@ -12,6 +12,7 @@ impl Host {
             names: vec![role.to_string()],
             after: Vec::new(),
             health: None,
+            restart: RestartPolicy::No,
         }
     }
 
@@ -27,28 +28,10 @@ pub fn read(
     has_adapters: bool,
 ) -> Result<Vec<Host>, Mistake> {
     let mut hosts = Vec::new();
-    for machine in machines {
-        let program = machine.program;
-        let mut names = vec![machine.host_name()?];
-        if let Some(aliases) = &program.aliases {
-            for alias in aliases.get_ref() {
-                names.push(machine.fill_name(alias, aliases)?);
-            }
+    for table in machines.chunk_by(|a, b| std::ptr::eq(a.program, b.program)) {
+        for (replica, machine) in (1..).zip(table) {
+            hosts.push(unordered_host(context, machine, replica)?);
         }
-        names.dedup();
-        let health = (program.health.as_ref()).map(|command| {
-            let program = &program.running(command);
-            Placed {
-                program,
-                ..*machine
-            }
-            .command(context)
-        });
-        hosts.push(Host {
-            names,
-            after: Vec::new(),
-            health: health.transpose()?,
-        });
     }
     check_names(machines, &hosts)?;
     for (index, role) in machines.iter().map(|it| it.role.to_string()).enumerate() {
@@ -109,9 +92,38 @@ pub fn read(
     Ok(hosts)
 }
 
+/// `replica` counts the machines of its table, from 1.
+fn unordered_host(context: FileContext, machine: &Placed, replica: u8) -> Result<Host, Mistake> {
+    let program = machine.program;
+    let mut names = vec![machine.host_name()?];
+    if let Some(aliases) = &program.aliases {
+        for alias in aliases.get_ref() {
+            let alias = alias.replace("{replica}", &replica.to_string());
+            names.push(machine.fill_name(&alias, aliases)?);
+        }
+    }
+    names.dedup();
+    let health = (program.health.as_ref()).map(|command| {
+        let program = &program.running(command);
+        Placed {
+            program,
+            ..*machine
+        }
+        .command(context)
+    });
+    Ok(Host {
+        names,
+        after: Vec::new(),
+        health: health.transpose()?,
+        restart: program.restart.as_ref().map_or_default(|it| *it.get_ref()),
+    })
+}
+
 fn waits_by_default(machine: &Placed, other: &Placed) -> bool {
     match (machine.role, other.role) {
-        (GuestRole::Setup(own), GuestRole::Setup(earlier)) => earlier < own,
+        (GuestRole::Setup(own), GuestRole::Setup(earlier)) => {
+            earlier < own && machine.program.is_in_order()
+        }
         (GuestRole::Setup(_), GuestRole::Node(_) | GuestRole::Helper(_)) => {
             machine.program.after.is_none()
         }

@@ -22,7 +22,7 @@ use toml::Spanned;
 pub use self::description::{ClusterFile, Host, ImageUse, MachineCommand};
 pub use self::host_files::search_path;
 pub use self::placeholders::{fill_data_of_image, find as find_placeholder};
-pub use self::program::DEFAULT_DATA_DIR;
+pub use self::program::{DEFAULT_DATA_DIR, NAME_BYTES_MAX};
 use self::program::{FileContext, OneOrMore, Placed, RawProgram};
 use self::runbook::{RawAction, RunbookReader};
 pub use self::variables::{VariableSources, VariableValues, replace_addresses, split_words};
@@ -40,8 +40,8 @@ const HELPERS_MAX: usize = 16;
 /// The default `count` of adapters, unless more nodes take clients.
 const ADAPTERS: usize = 3;
 /// Long enough for the backoff of TCP and of a client library.
-const LIMIT_MS: u64 = 60_000;
-const LIMIT_MS_MAX: u64 = 3_600_000;
+pub const LIMIT_MS: u64 = 60_000;
+pub const LIMIT_MS_MAX: u64 = 3_600_000;
 /// The start of a JVM or of RabbitMQ must fit, and a loop must not go on for long.
 const CALL_LIMIT: u64 = 1_000_000;
 const CALL_LIMIT_MIN: u64 = 1000;

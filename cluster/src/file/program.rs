@@ -13,9 +13,11 @@ use toml::Spanned;
 
 use super::placeholders::{self, Placeholders};
 use super::{ImageUse, MachineCommand, Mistake, VariableValues, mistake, split_words};
-use crate::model::GuestRole;
+use crate::model::{GuestRole, RestartPolicy};
 
 pub const DEFAULT_DATA_DIR: &str = "/data";
+/// The limit for a host name.
+pub const NAME_BYTES_MAX: usize = 64;
 
 #[derive(Deserialize, Clone)]
 #[serde(
@@ -26,6 +28,9 @@ pub const DEFAULT_DATA_DIR: &str = "/data";
 pub struct RawProgram {
     pub count: Option<Spanned<usize>>,
     pub command: Option<Spanned<RawCommand>>,
+    first_command: Option<Spanned<RawCommand>>,
+    pub restart: Option<Spanned<RestartPolicy>>,
+    in_order: Option<Spanned<bool>>,
     #[serde(default)]
     pub env: BTreeMap<String, Spanned<Word>>,
     data: Option<Spanned<DataDirs>>,
@@ -182,6 +187,11 @@ impl RawProgram {
         self.spare.as_ref().is_some_and(|spare| *spare.get_ref())
     }
 
+    /// Whether a setup step waits for the earlier ones.
+    pub fn is_in_order(&self) -> bool {
+        self.in_order.as_ref().is_none_or(|it| *it.get_ref())
+    }
+
     pub fn takes_faults(&self) -> bool {
         self.takes_faults.as_ref().is_some_and(|it| *it.get_ref())
     }
@@ -190,6 +200,7 @@ impl RawProgram {
     pub fn spans(&self) -> impl Iterator<Item = Range<usize>> {
         let commands = [
             span_of(&self.command),
+            span_of(&self.first_command),
             span_of(&self.upgrade),
             span_of(&self.health),
         ];
@@ -208,6 +219,13 @@ impl RawProgram {
             entrypoint: Some(Spanned::new(command.span(), Vec::new())),
             ..self.clone()
         }
+    }
+
+    pub fn at_first_start(&self) -> Option<RawProgram> {
+        Some(RawProgram {
+            command: Some(self.first_command.clone()?),
+            ..self.clone()
+        })
     }
 
     pub fn upgraded(&self) -> Option<RawProgram> {
@@ -256,6 +274,9 @@ impl Placed<'_> {
             (span_of(&program.serves), is_node, "only nodes have `serves`"),
             (span_of(&program.upgrade), is_node, "only nodes have `upgrade`"),
             (span_of(&program.upgrade), has_image || !is_upgraded_to_image, "only a node with an `image` can be upgraded to another"),
+            (span_of(&program.first_command), is_node, "only nodes have `first_command`"),
+            (span_of(&program.restart), is_service, "only nodes and helpers have `restart`"),
+            (span_of(&program.in_order), role.is_setup(), "only setup steps have `in_order`"),
             (span_of(&program.spare), is_node, "only nodes have `spare`"),
             (span_of(&program.data), is_service || has_image, "only nodes have `data`, and so do helpers and programs with an `image`"),
             (span_of(&program.takes_faults), role.is_helper() || role.is_client() && !program.takes_faults(), "only helpers have `takes_faults`, and a client may set it to false"),
@@ -276,7 +297,6 @@ impl Placed<'_> {
 
     /// Fills in a name, in which only `{id}` has a use.
     pub fn fill_name<T>(&self, name: &str, key: &Spanned<T>) -> Result<String, Mistake> {
-        const NAME_BYTES_MAX: usize = 64;
         let name = name.replace("{id}", &self.id.to_string());
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
         if !(1..=NAME_BYTES_MAX).contains(&name.len()) || !name.chars().all(is_allowed) {
@@ -394,13 +414,20 @@ impl Placed<'_> {
         }
         let mounts = program.mounts.iter();
         let mounts = mounts.map(|(to, from)| (values.fill(to), values.fill(from.get_ref())));
+        // As in Docker, an empty value leaves the image's.
+        let is_given = |value: &String| !value.is_empty();
         let image = program.image.as_ref().map(|name| ImageUse {
             name: values.fill(name.get_ref()),
             user: program
                 .user
                 .as_ref()
-                .map(|it| context.variables.fill(&it.get_ref().text())),
-            workdir: program.workdir.as_ref().map(|it| fill(it.get_ref())),
+                .map(|it| context.variables.fill(&it.get_ref().text()))
+                .filter(is_given),
+            workdir: program
+                .workdir
+                .as_ref()
+                .map(|it| fill(it.get_ref()))
+                .filter(is_given),
             mounts: mounts.collect(),
             data_dirs: data_dirs.iter().map(PathBuf::from).collect(),
         });

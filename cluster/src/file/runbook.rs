@@ -1,4 +1,5 @@
-//! Reads what a cluster file says about its operator: `[[action]]`, and a node's `upgrade` and `spare`.
+//! Reads what a cluster file says about its operator: `[[action]]`, and a node's `first_command`,
+//! `upgrade` and `spare`.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -98,6 +99,10 @@ impl<'a> RunbookReader<'a> {
         for (id, node) in (1..).zip(nodes) {
             if node.is_spare() {
                 reader.runbook.spares.insert(NodeId(id.into()));
+            }
+            if let Some(first) = node.at_first_start() {
+                let program = reader.add(id, &first, GuestRole::Node(id))?;
+                (reader.runbook.first_programs).insert(NodeId(id.into()), program);
             }
             if let Some(upgraded) = node.upgraded() {
                 let program = reader.add(id, &upgraded, GuestRole::Node(id))?;

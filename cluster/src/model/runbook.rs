@@ -13,6 +13,8 @@ pub struct Runbook {
     pub actions: Vec<Arc<RunbookAction>>,
     /// The second program of each node that has one.
     pub upgrades: BTreeMap<NodeId, usize>,
+    /// The program for only the first start, of each node that has one.
+    pub first_programs: BTreeMap<NodeId, usize>,
     /// The nodes that begin switched off.
     pub spares: BTreeSet<NodeId>,
 }

@@ -12,10 +12,12 @@ use afterimage_sim::verdict::RuleId;
 
 use super::findings::with_log;
 use super::guest::{GuestState, RESTART_US};
+use super::log_excerpt::is_panic;
 use super::stage::Stage;
 use super::surroundings::{Hardware, ProgramWorld, hardware};
 use crate::check::exits::{Circumstances, Excuse, ExitVerdict, NodeExit};
-use crate::model::{Exemption, ProgramFinding};
+use crate::check::supervisor::SupervisedExit;
+use crate::model::{Exemption, ProgramFinding, RestartPolicy};
 
 /// The pause before a restart grows up to this many times [`RESTART_US`].
 const RESTART_FACTOR_MAX: u64 = 5;
@@ -92,10 +94,12 @@ impl Exit {
     /// Call this before the world marks the node as down.
     pub fn check(
         world: &ProgramWorld,
-        node: &GuestState,
+        node: &mut GuestState,
         stage: Stage,
         status: ExitStatus,
         is_expected: bool,
+        policy: RestartPolicy,
+        supervised: &SupervisedExit,
     ) -> Exit {
         let hardware = hardware(world, node.id);
         let exit = NodeExit {
@@ -104,17 +108,22 @@ impl Exit {
             circumstances: node.excuses.circumstances(hardware, is_expected),
             has_ever_worked: stage != Stage::Starting && node.has_sent_data,
             is_restarting: node.starts > 1 && !node.has_survived_start(hardware, world.now_us),
+            has_panicked: node.log.last_words().iter().any(|line| is_panic(line)),
         };
-        let outcome = match exit.check() {
-            ExitVerdict::Excused(found, exemption) => ExitOutcome::Excused {
+        let outcome = match exit.check(|| node.supervisor.follow_exit(policy, supervised)) {
+            ExitVerdict::Excused {
                 found,
                 exemption,
-                wait_us: RESTART_US * node.starts.min(RESTART_FACTOR_MAX),
+                wait_us,
+            } => ExitOutcome::Excused {
+                found,
+                exemption,
+                wait_us: wait_us.unwrap_or(RESTART_US * node.starts.min(RESTART_FACTOR_MAX)),
             },
             ExitVerdict::Broken(violation) => ExitOutcome::Broken(violation),
             ExitVerdict::NeverWorked => {
                 let hint = if status.success() {
-                    "; it must stay in the foreground"
+                    "; it must stay in the foreground, or be a [[setup]] if it only runs once"
                 } else {
                     ""
                 };

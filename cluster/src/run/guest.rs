@@ -18,6 +18,7 @@ use super::stalls::Stall;
 use super::surroundings::{Hardware, ProgramWorld, find_hardware};
 use super::unsynced_entries::UnsyncedEntries;
 use crate::check::own_work::OwnWork;
+use crate::check::supervisor::Supervisor;
 use crate::model::{GuestRole, NodeTimes, Start};
 
 /// The time until a program that may exit is started again. It grows with each start.
@@ -73,6 +74,7 @@ pub(super) struct GuestState {
     /// It had an open port at such a time.
     pub is_server: bool,
     pub excuses: Excuses,
+    pub supervisor: Supervisor,
     pub syncs: Syncs,
     pub unsynced_entries: UnsyncedEntries,
     disk_draws: u64,
@@ -105,6 +107,7 @@ impl GuestState {
             asked_us: None,
             is_server: false,
             excuses: Excuses::default(),
+            supervisor: Supervisor::default(),
             syncs: Syncs::default(),
             unsynced_entries: UnsyncedEntries::default(),
             disk_draws: 0,
@@ -118,6 +121,11 @@ impl GuestState {
 
     pub fn is_running(&self) -> bool {
         self.started_us.is_some()
+    }
+
+    /// How long its present process has run.
+    pub fn ran_us(&self, now_us: u64) -> u64 {
+        self.started_us.map_or(0, |us| now_us - us)
     }
 
     pub fn has_exchanged_data(&self) -> bool {

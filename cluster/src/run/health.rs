@@ -47,7 +47,7 @@ fn healthy_majorities(world: &ProgramWorld, guests: &Guests, roster: &Roster) ->
 }
 
 /// Other faults make a node unhealthy too, but it may still do its part of each write.
-fn is_any_out_of_reach(world: &ProgramWorld, guests: &Guests, nodes: &[NodeId]) -> bool {
+pub(super) fn is_any_out_of_reach(world: &ProgramWorld, guests: &Guests, nodes: &[NodeId]) -> bool {
     nodes.iter().any(|&node| {
         !guests[node].is_running()
             || hardware(world, node).paused_until_us > world.now_us

@@ -155,8 +155,20 @@ impl Readiness {
         if let Some((id, what)) = command.or(machine) {
             let complaint = startup.complaint_of(id).map(|line| format!(": {line}"));
             let complaint = complaint.unwrap_or_default();
+            let guest = &guests[id];
+            let has_waited = guest.starts == 1 && !self.cluster.host_of(id).after.is_empty();
+            let delay = (guest.started_us.filter(|_| has_waited)).map(|us| {
+                format!(
+                    ", of which {} spent {} ms on its `after`",
+                    guest.role,
+                    us / 1000
+                )
+            });
+            let delay = delay.unwrap_or_default();
             return (
-                format!("{what} within {limit} ms of the start{complaint}"),
+                format!(
+                    "`start_limit` is over{delay}: {what} within {limit} ms of the start{complaint}"
+                ),
                 vec![id],
             );
         }
@@ -174,6 +186,9 @@ impl Readiness {
                 _ => ("no operation has succeeded", GuestRole::is_client),
             };
         let quoted = guests.ids(|role| role.is_node() || asks(role));
-        (format!("{what} within {limit} ms of the start"), quoted)
+        (
+            format!("{what} within {limit} ms of the start (`start_limit`)"),
+            quoted,
+        )
     }
 }

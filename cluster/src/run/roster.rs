@@ -1,5 +1,6 @@
 //! Knows which nodes are upgraded or damaged, and therefore which must run, and with which program.
 
+use std::mem;
 use std::sync::Arc;
 
 use afterimage_host::NodeId;
@@ -22,6 +23,8 @@ struct Standing {
     upgrade: Option<usize>,
     /// The place in the plan of an upgrade that waits for the node's next start.
     upgrade_step: Option<usize>,
+    /// The commands of actions do not count.
+    has_started: bool,
     is_damaged: bool,
     /// It is among the minority whose power may be cut.
     may_lose_power: bool,
@@ -118,9 +121,13 @@ impl Roster {
             role => role == GuestRole::Operator,
         };
         let standing = &mut self.standings[guest.id];
-        (!is_off).then(|| Launch {
-            program: standing.upgrade,
-            upgrade_step: standing.upgrade_step.take(),
+        (!is_off).then(|| {
+            let is_first = !mem::replace(&mut standing.has_started, true);
+            let first = self.cluster.runbook.first_programs.get(&guest.id);
+            Launch {
+                program: standing.upgrade.or(first.copied().filter(|_| is_first)),
+                upgrade_step: standing.upgrade_step.take(),
+            }
         })
     }
 
@@ -138,7 +145,11 @@ impl Roster {
     /// wrong data.
     pub fn have_started(&self, world: &ProgramWorld, guests: &Guests) -> bool {
         let mut starting = world.active().filter(|id| !self.has_refused(*id));
-        starting.all(|id| guests[id].has_survived_start(hardware(world, id), world.now_us))
+        starting.all(|id| {
+            let node = &guests[id];
+            node.has_survived_start(hardware(world, id), world.now_us)
+                && node.supervisor.is_stable(node.ran_us(world.now_us))
+        })
     }
 
     /// The numbers of the nodes whose disks the plan has damaged.

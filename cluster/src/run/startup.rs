@@ -10,6 +10,7 @@ use super::guest::GuestState;
 use super::guests::Guests;
 use super::jobs::{Jobs, RunningJob};
 use crate::check::service::Unserved;
+use crate::check::supervisor::{SupervisedExit, Supervision};
 use crate::file::ClusterFile;
 use crate::model::{GuestRole, excerpt, id_at};
 
@@ -193,8 +194,11 @@ impl Startup {
     }
 
     /// A setup step is tried until it succeeds. A helper may end once its work is done.
-    pub fn support_exited(&mut self, guest: &GuestState, status: ExitStatus) -> SupportExit {
-        if status.success() {
+    pub fn support_exited(&mut self, guest: &mut GuestState, exit: &SupervisedExit) -> SupportExit {
+        let policy = self.cluster.host_of(guest.id).restart;
+        if let Supervision::Restart { wait_us } = guest.supervisor.follow_exit(policy, exit) {
+            SupportExit::Retry { wait_us }
+        } else if exit.is_success {
             self.succeeded.insert(guest.id);
             self.unhealthy.remove(&guest.id);
             SupportExit::Succeeded

@@ -116,6 +116,10 @@ fn the_configuration_of_an_image_applies_unless_the_file_changes_it() {
             "xy image 70:71 /home/app /new/dir n1",
         ),
         (
+            "entrypoint = ['']\ncommand = ['show']\nuser = ''\nworkdir = ''",
+            "image 70:71 /home/app /new/dir n1",
+        ),
+        (
             "entrypoint = ['show']\nuser = '9:staff'",
             "image 9:50 / /new/dir n1",
         ),
@@ -244,6 +248,26 @@ fn a_mount_is_a_copy_that_hides_what_the_image_has() {
     assert_eq!(shell.read("mine/sub/new"), "host\n");
     shell.sh("truncate -s 65M mine/large", 0);
     shell.refuses(REPLAY, "cannot mount mine at /link: the limit is 64 MiB");
+}
+
+#[test]
+fn a_link_in_a_mount_leads_into_the_image_and_a_volume_keeps_its_modes() {
+    let shell = require!(with_base_image());
+    let layer = "mkdir -p data/own; touch data/plain data/tool; chmod 750 data/own; chmod 640 data/plain; chmod 755 data/tool";
+    shell.add_layer("base", "app", layer, "data");
+    shell.sh(
+        "mkdir links; ln -s /etc/group links/group; ln -s /bin/busybox links/sh",
+        0,
+    );
+    let script =
+        "echo \">\" $(cat /links/group; cd /data; stat -c %a own plain tool); exec sleep 9999";
+    let table = format!(
+        "[[node]]\nimage = 'app'\nhealth = ['true']\nmounts.'/links' = 'links'\ncommand = ['/links/sh', '-c', '{script}']"
+    );
+    assert_eq!(
+        shell.printed(&file(&table), super::KILL),
+        ["staff:x:50: 750 640 755"; 2]
+    );
 }
 
 #[test]

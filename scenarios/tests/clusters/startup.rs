@@ -73,6 +73,14 @@ fn a_start_that_does_not_end_names_what_it_waits_for() {
             "the `health` of n1 has not succeeded within 5000 ms of the start: sick",
         ),
         (
+            server.clone() + &table("[[node]]", "health = 'false'\nafter = ['n1']", SERVE),
+            "`start_limit` is over, of which n2 spent",
+        ),
+        (
+            table("[[node]]", "", "true"),
+            "or be a [[setup]] if it only runs once",
+        ),
+        (
             server + &table("[[helper]]", "", "exit 3"),
             "the helper h1 has ended (exit status: 3)",
         ),

@@ -9,14 +9,16 @@ use afterimage_sim::trace::TraceEvent;
 use super::ProgramRun;
 use crate::check::corruption::reported_corruption;
 use crate::check::exits::EARLY_CRASH;
+use crate::check::supervisor::SupervisedExit;
 use crate::model::{Exemption, GapKind, GuestRole};
 use crate::run::exits::{Exit, ExitOutcome, crash_finding};
 use crate::run::findings::with_log;
 use crate::run::guest::RESTART_US;
+use crate::run::health::is_any_out_of_reach;
 use crate::run::readiness::READY_EVERY_US;
 use crate::run::stage::Stage;
 use crate::run::startup::SupportExit;
-use crate::run::surroundings::hardware;
+use crate::run::surroundings::{find_hardware, hardware};
 
 impl ProgramRun {
     pub(super) fn guest_exited(&mut self, id: NodeId, status: ExitStatus) {
@@ -47,14 +49,38 @@ impl ProgramRun {
         }
     }
 
+    /// Call this before the machine counts as stopped.
+    fn supervised_exit(&self, id: NodeId, status: ExitStatus) -> SupervisedExit {
+        let (world, guest) = (&self.world, &self.guests[id]);
+        let ran_us = guest.ran_us(world.now_us);
+        let deadline_us = match self.stage {
+            Stage::Starting => Some(self.cluster.start_limit_ms * 1000),
+            Stage::Recovering { since_us } => Some(since_us + self.recovery.limit_us()),
+            _ => world.healed_us.map(|us| us + self.recovery.limit_us()),
+        };
+        let has_come_up = find_hardware(world, id).is_none_or(|node| node.is_up());
+        let has_fault = !world.is_healed()
+            && is_any_out_of_reach(world, &self.guests, &self.roster.required(world));
+        SupervisedExit {
+            is_success: status.success(),
+            ran_us,
+            is_relapse: self.stage != Stage::Starting && has_come_up && !has_fault,
+            steps_begun: world.schedule.begun,
+            left_us: deadline_us.map(|us| us.saturating_sub(world.now_us)),
+        }
+    }
+
     fn node_exited(&mut self, node: NodeId, status: ExitStatus) {
         let is_expected = self.is_end_expected(node);
+        let supervised = self.supervised_exit(node, status);
         let exit = Exit::check(
             &self.world,
-            &self.guests[node],
+            &mut self.guests[node],
             self.stage,
             status,
             is_expected,
+            self.cluster.host_of(node).restart,
+            &supervised,
         );
         self.roster.count_exit(node);
         world::end_process(self, node, exit.event());
@@ -117,6 +143,7 @@ impl ProgramRun {
     }
 
     fn support_exited(&mut self, id: NodeId, status: ExitStatus) {
+        let supervised = self.supervised_exit(id, status);
         self.kill_guest(id);
         let role = self.guests[id].role;
         let mut commands = self.composer.iter().flat_map(|composer| &composer.commands);
@@ -125,7 +152,10 @@ impl ProgramRun {
                 format!("the helper {role} has ended ({status}), so its test commands can't run");
             return self.give_up(&why, &[id]);
         }
-        match self.startup.support_exited(&self.guests[id], status) {
+        match self
+            .startup
+            .support_exited(&mut self.guests[id], &supervised)
+        {
             SupportExit::Succeeded => self.trace_log(id, "log", || "(has succeeded)".to_owned()),
             SupportExit::Retry { wait_us } => {
                 self.guests[id].log.push(format!("({status})"));
