@@ -16,47 +16,21 @@ use crate::error::Error;
 use crate::out::{Out, privacy};
 use crate::status::Status;
 
-/// In the order in which Docker looks for them.
-const USUAL_NAMES: [&str; 4] = [
-    "compose.yaml",
-    "compose.yml",
-    "docker-compose.yml",
-    "docker-compose.yaml",
-];
-
-/// The compose file of the working directory, and the file that overrides it.
-fn usual_files() -> Result<Vec<PathBuf>, Error> {
-    let find = |infix| {
-        let paths = USUAL_NAMES.map(|name| PathBuf::from(name.replace('.', infix)));
-        paths.into_iter().find(|path| path.exists())
-    };
-    let missing = || {
-        Error::Other(format!(
-            "this directory has none of {}; name a file",
-            USUAL_NAMES.join(", ")
-        ))
-    };
-    Ok([find(".").ok_or_else(missing)?]
-        .into_iter()
-        .chain(find(".override."))
-        .collect())
-}
-
 fn absolute(path: &Path) -> Result<PathBuf, Error> {
     path.canonicalize().map_err(Error::io("find", path))
 }
 
 pub fn compose(args: &ComposeArgs) -> Result<Status, Error> {
+    let working_dir = absolute(Path::new("."))?;
+    let env = user_variables();
     let named = match args.files[..] {
-        [] => usual_files()?,
+        [] => ComposeOptions::usual_files(&working_dir, &env).map_err(Error::Other)?,
         _ => args.files.clone(),
     };
     let beside = || named[0].with_file_name("cluster.toml");
     let path = args.out.clone().unwrap_or_else(beside);
-    let files = named
-        .iter()
-        .map(|it| absolute(it))
-        .collect::<Result<Vec<_>, _>>()?;
+    // A project is where its file is named, also if that is a link.
+    let files = Vec::from_iter(named.iter().map(|file| working_dir.join(file)));
     let images = args
         .images
         .iter()
@@ -64,10 +38,11 @@ pub fn compose(args: &ComposeArgs) -> Result<Status, Error> {
         .collect::<Result<Vec<_>, _>>()?;
     let converted = convert_compose(&ComposeOptions {
         files: &files,
+        searched_dir: args.files.is_empty().then_some(&working_dir),
         profiles: &args.profile,
         images: &images,
         dir: &absolute(parent_of(&path))?,
-        env: user_variables(),
+        env,
     });
     let converted = converted.map_err(Error::Other)?;
     for source in &converted.sources {

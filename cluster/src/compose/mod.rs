@@ -5,12 +5,16 @@
 
 #![allow(clippy::disallowed_methods)] // The user's compose files are real.
 
+mod env_files;
 mod project;
 mod references;
 mod roles;
 mod services;
+mod sources;
+mod startup;
 mod text;
 mod volumes;
+mod words;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -21,6 +25,8 @@ use crate::file::ClusterFile;
 pub struct ComposeOptions<'a> {
     /// Later files override earlier ones. The paths are absolute.
     pub files: &'a [PathBuf],
+    /// The working directory, if the files are its [usual ones](Self::usual_files).
+    pub searched_dir: Option<&'a Path>,
     pub profiles: &'a [String],
     /// The value of the cluster file's `images`, as absolute paths.
     pub images: &'a [PathBuf],
@@ -84,7 +90,16 @@ pub fn convert_compose(options: &ComposeOptions) -> Result<Converted, String> {
     let variables = references::sources(&project, &tables, addresses, &mut remarks);
     let (left_out, notes) = (lines(remarks.left_out), lines(remarks.notes));
     let secrets = references::moved_secrets(&project, &tables, options.dir);
-    let text = text::print(options, &variables, secrets, &tables, &left_out, &notes);
+    let start_limit = startup::start_limit(&project.services)?;
+    let text = text::print(
+        options,
+        start_limit,
+        &variables,
+        secrets,
+        &tables,
+        &left_out,
+        &notes,
+    );
     let resolve = |file: ClusterFile| file.resolved(&text, options.dir, options.env.clone());
     if let Err(why) = ClusterFile::parse(&text).and_then(resolve) {
         let number = why

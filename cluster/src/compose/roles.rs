@@ -1,6 +1,7 @@
 //! Guesses what each service is for. A compose file does not say, so the user may move its table.
 
-use super::project::{Mapping, Project, entries};
+use super::project::{Mapping, Project};
+use super::startup::{always_restarts, dependencies, health_of, restart_of};
 use super::volumes::keeps_data;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,11 +34,34 @@ impl TableRole {
     }
 }
 
+/// The number of services that wait for this one.
+pub fn dependents(name: &str, project: &Project) -> usize {
+    let all = project.services.values().flat_map(dependencies);
+    all.filter(|(other, _)| *other == name).count()
+}
+
+/// Whether the service has no sign of a server, and its owner lets it end.
+fn runs_once(name: &str, project: &Project) -> bool {
+    let service = &project.services[name];
+    let has_any = |keys: [&str; 2]| {
+        keys.iter()
+            .any(|key| service.get(*key).is_some_and(|it| !it.is_null()))
+    };
+    let is_server = has_any(["ports", "expose"])
+        || health_of(service).is_some()
+        || keeps_data(service)
+        || dependents(name, project) > 0;
+    let needed =
+        Vec::from_iter(dependencies(service).filter_map(|(other, _)| project.services.get(other)));
+    let may_end = restart_of(service).is_some_and(|policy| policy == "no")
+        || !always_restarts(service) && needed.iter().copied().all(always_restarts);
+    !is_server && !needed.is_empty() && has_any(["command", "entrypoint"]) && may_end
+}
+
 /// The role, and the reason for any other than that of a node.
 pub fn guess(name: &str, project: &Project) -> (TableRole, Option<String>) {
     let awaits_end = |service: &Mapping| {
-        let mut awaited = service.get("depends_on").into_iter().flat_map(entries);
-        awaited.any(|(other, how)| {
+        dependencies(service).any(|(other, how)| {
             other == name && how["condition"] == "service_completed_successfully"
         })
     };
@@ -62,6 +86,10 @@ pub fn guess(name: &str, project: &Project) -> (TableRole, Option<String>) {
         if let Some(word) = words.find(|word| starts.iter().any(|it| word.starts_with(it))) {
             return (role, Some(format!("its name has `{word}`")));
         }
+    }
+    if runs_once(name, project) {
+        let reason = "it runs a command after other services, and is not restarted";
+        return (TableRole::Setup, Some(reason.to_owned()));
     }
     (TableRole::Node, None)
 }

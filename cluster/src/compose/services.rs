@@ -1,25 +1,28 @@
 //! Turns each service into a table of programs. It takes each key that it uses out of the service, so
 //! all that remains is reported as left out.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use serde_json::Value;
 
-use super::Remarks;
 use super::project::{Mapping, Project, elements, entries, text_of};
 use super::roles::{self, TableRole};
+use super::startup::{dependencies, health_of, restart_of};
 use super::volumes::{self, VolumeUse};
+use super::{Remarks, words};
 use crate::file::interpolation::reference;
-use crate::file::{NODES_MAX, SDK_VARIABLES, find_placeholder, replace_addresses, split_words};
+use crate::file::{
+    NAME_BYTES_MAX, NODES_MAX, SDK_VARIABLES, find_placeholder, replace_addresses, split_words,
+};
 use crate::model::{GuestRole, REGISTRY};
 
 /// Why some keys are left out. The others are only named.
 #[rustfmt::skip]
-const REASONS: [(&str, &str); 5] = [
+const REASONS: [(&str, &str); 4] = [
     ("ports", "each machine reaches all ports of the others"),
     ("expose", "each machine reaches all ports of the others"),
-    ("restart", "only the simulator restarts a node, and an exit without a fault is a failure"),
     ("extra_hosts", "only the cluster's machines can be reached"),
     ("post_start", "put such commands into `command` or a [[setup]]"),
 ];
@@ -45,10 +48,39 @@ struct Translation<'a> {
     remarks: &'a mut Remarks,
 }
 
+fn replicas_of(service: &Mapping) -> Result<u64, String> {
+    let replicas = service.get("deploy").map(|deploy| &deploy["replicas"]);
+    let given = replicas
+        .into_iter()
+        .chain(service.get("scale"))
+        .filter(|it| !it.is_null());
+    let counts = given.map(|value| {
+        let count = text_of(value).and_then(|text| text.parse().ok());
+        count.ok_or_else(|| format!("{value} is no number of replicas"))
+    });
+    match counts.collect::<Result<Vec<u64>, _>>()?[..] {
+        [] => Ok(1),
+        [one, other] if one != other => Err("`scale` and `deploy.replicas` differ".to_owned()),
+        [count, ..] => Ok(count),
+    }
+}
+
+/// [`tables`] has refused a service without a valid count.
 fn count_of(service: &Mapping) -> u64 {
-    let replicas = service.get("deploy").and_then(|it| it.get("replicas"));
-    let count = replicas.or(service.get("scale")).and_then(text_of);
-    count.and_then(|it| it.parse().ok()).unwrap_or(1)
+    replicas_of(service).expect("the count is valid")
+}
+
+/// The least comes first when there are too many nodes: those with data, then those that are one of many
+/// with their image, as the members of a cluster are, and then those that most others need.
+fn claim_to_faults(name: &str, project: &Project) -> impl Ord + use<> {
+    let service = &project.services[name];
+    let peers = (project.services.values()).filter(|it| it.get("image") == service.get("image"));
+    let peers = peers.map(count_of).fold(0, u64::saturating_add);
+    Reverse((
+        volumes::keeps_data(service),
+        peers,
+        roles::dependents(name, project),
+    ))
 }
 
 /// The service's `hostname`, unless that is also another machine's name.
@@ -62,26 +94,14 @@ fn host_name_of(name: &str, project: &Project) -> String {
     free.unwrap_or(name.to_owned())
 }
 
-/// The words of a health check, or its line for a shell.
-fn health_of(service: &Mapping) -> Option<toml::Value> {
-    let check = service
-        .get("healthcheck")
-        .filter(|it| it["disable"] != true)?;
-    let words = Vec::from_iter(elements(&check["test"]).iter().filter_map(text_of));
-    match words.split_first()? {
-        (kind, _) if kind == "NONE" => None,
-        (kind, words) if kind == "CMD" => Some(words.to_vec().into()),
-        (kind, words) if kind == "CMD-SHELL" => Some(words.join(" ").into()),
-        _ => Some(words.join(" ").into()),
-    }
-}
-
 /// The tables in the order of their roles.
 pub fn tables(project: &Project, dir: &Path, remarks: &mut Remarks) -> Result<Vec<Table>, String> {
     let (mut tables, mut nodes) = (Vec::new(), 0_u64);
-    // If there are too many nodes, those without data become helpers.
+    for (name, service) in &project.services {
+        replicas_of(service).map_err(|why| format!("the service {name}: {why}"))?;
+    }
     let mut services = Vec::from_iter(&project.services);
-    services.sort_by_key(|(_, service)| !volumes::keeps_data(service));
+    services.sort_by_cached_key(|(name, _)| claim_to_faults(name, project));
     for (name, service) in services {
         let (count, (mut role, mut reason)) = (count_of(service), roles::guess(name, project));
         if count == 0 {
@@ -127,7 +147,10 @@ pub fn tables(project: &Project, dir: &Path, remarks: &mut Remarks) -> Result<Ve
     tables.sort_by(|a, b| (a.role, &a.service).cmp(&(b.role, &b.service)));
     match tables.first_mut() {
         None => return Err("it has no `services` to run".to_owned()),
-        Some(first) => (first.role, first.reason) = (TableRole::Node, None),
+        Some(first) => {
+            (first.role, first.reason) = (TableRole::Node, None);
+            first.keys.retain(|(key, _)| *key != "in_order");
+        }
     }
     for table in &mut tables {
         let is_spared = matches!(table.role, TableRole::Helper | TableRole::Client);
@@ -169,9 +192,11 @@ impl Translation<'_> {
         self.names(count);
         self.program()?;
         self.order(role);
+        self.restart(role);
         self.files();
         let (from_files, own) = (self.take("env_file"), self.take("environment"));
-        let variables = entries(&from_files).chain(entries(&own));
+        // An entry without a value also hides that of a file.
+        let variables = BTreeMap::from_iter(entries(&from_files).chain(entries(&own))).into_iter();
         let variables = variables.filter_map(|(name, value)| Some((name.clone(), text_of(value)?)));
         let mut variables = BTreeMap::from_iter(variables);
         for name in SDK_VARIABLES
@@ -183,7 +208,7 @@ impl Translation<'_> {
         }
         self.add_unless_empty("env", variables);
 
-        let texts = self.keys.iter().filter(|(key, _)| *key != "hostname");
+        let texts = (self.keys.iter()).filter(|(key, _)| !["hostname", "aliases"].contains(key));
         for placeholder in texts.filter_map(|(_, value)| find_placeholder(&value.to_string())) {
             self.remarks.note(
                 self.name,
@@ -219,7 +244,8 @@ impl Translation<'_> {
             }
             aliases.insert(wanted);
         }
-        aliases.extend(text_of(&self.take("container_name")));
+        let container_name = text_of(&self.take("container_name"));
+        aliases.extend(container_name.or_else(|| self.container_name(count)));
         aliases.extend(text_of(&self.take("domainname")).map(|domain| format!("{own}.{domain}")));
         let networks = self.take("networks");
         for (_, network) in entries(&networks) {
@@ -269,6 +295,43 @@ impl Translation<'_> {
         self.add_unless_empty("aliases", Vec::from_iter(aliases));
     }
 
+    /// The name that Compose gives a container without a `container_name`.
+    fn container_name(&mut self, count: u64) -> Option<String> {
+        let prefix = format!("{}-{}-", self.project.name, self.name);
+        if prefix.len() + count.to_string().len() > NAME_BYTES_MAX {
+            let what = format!("the names {prefix}N: they are too long for a host");
+            self.remarks.leave_out(self.name, what);
+            return None;
+        }
+        Some(prefix + if count > 1 { "{replica}" } else { "1" })
+    }
+
+    /// The array for a `command` or an `entrypoint` that is one string.
+    fn split(&mut self, key: &str, line: &str) -> Result<Vec<toml::Value>, String> {
+        let variables = self.project.variables.iter();
+        let filled = variables.fold(line.to_owned(), |line, (name, definition)| {
+            line.replace(&reference(name), &definition.value)
+        });
+        let split = words::split(&filled);
+        let split = split.ok_or_else(|| {
+            format!("a quote of `{key}` is not closed, or it has a stray parenthesis")
+        })?;
+        if filled != line && !split.words.is_empty() {
+            // A variable may stand for several words, or have quotes, so each run splits the line.
+            if split_words(&filled).is_none_or(|words| words != split.words) {
+                return Err(format!(
+                    "Compose splits its `{key}` in another way than a shell; write it as a list"
+                ));
+            }
+            return Ok(vec![BTreeMap::from([("split", line)]).into()]);
+        }
+        if let Some(operator) = split.ends_at {
+            let what = format!("`{key}` from its `{operator}` on: Compose ignores that too");
+            self.remarks.leave_out(self.name, what);
+        }
+        Ok(split.words.into_iter().map(toml::Value::from).collect())
+    }
+
     fn program(&mut self) -> Result<(), String> {
         let is_built = !self.take("build").is_null();
         let built = is_built.then(|| format!("{}-{}", self.project.name, self.name));
@@ -289,22 +352,8 @@ impl Translation<'_> {
         for key in ["entrypoint", "command"] {
             let words = match self.take(key) {
                 Value::Null => continue,
-                // A variable may stand for several words, or have quotes.
-                Value::String(line)
-                    if self
-                        .project
-                        .variables
-                        .keys()
-                        .any(|name| line.contains(&reference(name))) =>
-                {
-                    let element = BTreeMap::from([("split", line)]);
-                    self.keys.push((key, vec![element].into()));
-                    continue;
-                }
-                Value::String(line) => {
-                    split_words(&line).ok_or_else(|| format!("a quote of `{key}` is not closed"))?
-                }
-                list => Vec::from_iter(elements(&list).iter().filter_map(text_of)),
+                Value::String(line) => self.split(key, &line)?,
+                list => Vec::from_iter(elements(&list).iter().filter_map(text_of).map(Into::into)),
             };
             if key == "entrypoint" || !words.is_empty() {
                 self.keys.push((key, words.into()));
@@ -320,31 +369,69 @@ impl Translation<'_> {
         Ok(())
     }
 
-    /// The key `after` waits for a machine's health, which may need the very machine that waits.
-    fn order(&mut self, role: TableRole) {
-        let mut after = Vec::new();
-        for (other, how) in entries(&self.take("depends_on")) {
-            let waits = how["condition"]
-                .as_str()
-                .is_some_and(|it| it != "service_started");
-            match self
-                .project
-                .services
-                .get(other)
-                .filter(|it| count_of(it) > 0)
-            {
-                Some(service) if waits || health_of(service).is_none() => after.push(other.clone()),
-                Some(_) => self
-                    .remarks
-                    .leave_out(self.name, format!("the wait for the mere start of {other}")),
-                None => self.remarks.leave_out(
-                    self.name,
-                    format!("the wait for {other}, which does not run"),
-                ),
+    /// The services for which the machine's first start waits.
+    fn awaited(&mut self) -> BTreeSet<String> {
+        let project = self.project;
+        let mut after = BTreeSet::new();
+        let mut starting = vec![self.name];
+        let mut seen = BTreeSet::new();
+        while let Some(name) = starting.pop() {
+            for (other, how) in dependencies(&project.services[name]) {
+                let Some(service) = project.services.get(other).filter(|it| count_of(it) > 0)
+                else {
+                    let what = format!("the wait for {other}, which does not run");
+                    self.remarks.leave_out(name, what);
+                    continue;
+                };
+                let is_mere_start = how["condition"]
+                    .as_str()
+                    .is_none_or(|it| it == "service_started");
+                let is_setup = roles::guess(other, project).0 == TableRole::Setup;
+                // `after` waits for the health or the end of a machine, which may need the very machine that
+                // waits. Two machines start together if they wait for the same ones.
+                if !is_mere_start || health_of(service).is_none() && !is_setup {
+                    after.insert(other.clone());
+                } else if seen.insert(other) {
+                    starting.push(other);
+                }
             }
         }
+        after
+    }
+
+    /// A setup step is tried until it succeeds, whatever its policy.
+    fn restart(&mut self, role: TableRole) {
+        let policy = restart_of(&self.rest).filter(|policy| policy != "no");
+        self.take("restart");
+        if let Some(Value::Object(deploy)) = self.rest.get_mut("deploy")
+            && let Some(settings) = deploy.remove("restart_policy")
+        {
+            let unread = entries(&settings)
+                .filter(|(key, _)| !["condition", "max_attempts"].contains(&key.as_str()));
+            for (key, _) in unread {
+                self.remarks
+                    .leave_out(self.name, format!("`deploy.restart_policy.{key}`"));
+            }
+        }
+        match (policy, role) {
+            (Some(policy), TableRole::Node | TableRole::Helper) => {
+                self.keys.push(("restart", policy.into()))
+            }
+            (Some(_), TableRole::Client) => self
+                .remarks
+                .leave_out(self.name, "`restart`: a client must keep running"),
+            (None, _) | (_, TableRole::Setup) => {}
+        }
+    }
+
+    fn order(&mut self, role: TableRole) {
+        self.take("depends_on");
+        let after = Vec::from_iter(self.awaited());
         if role == TableRole::Setup || !after.is_empty() {
             self.keys.push(("after", after.into()));
+        }
+        if role == TableRole::Setup {
+            self.keys.push(("in_order", false.into()));
         }
         if let Some(health) = health_of(&self.rest).filter(|_| role != TableRole::Setup) {
             self.keys.push(("health", health));
@@ -410,26 +497,44 @@ impl Translation<'_> {
     }
 }
 
+/// Lists each volume or bound path that one machine could change and another could see.
 fn note_shared_volumes(project: &Project, remarks: &mut Remarks) {
-    let mut users = BTreeMap::<&str, BTreeSet<&str>>::new();
+    struct Use<'a> {
+        service: &'a str,
+        source: &'a Path,
+        is_writable: bool,
+    }
+    let mut uses = Vec::new();
     for (name, service) in &project.services {
         for (target, volume) in service.get("volumes").into_iter().flat_map(entries) {
-            let is_data = volumes::use_of(target, volume).is_data();
-            if let Some(source) = volume["source"]
+            let is_kept = !matches!(volumes::use_of(target, volume), VolumeUse::LeftOut(_));
+            let source = volume["source"]
                 .as_str()
-                .filter(|it| is_data && !it.is_empty())
-            {
-                users.entry(source).or_default().insert(name);
-            }
+                .filter(|it| is_kept && !it.is_empty());
+            uses.extend(source.filter(|_| count_of(service) > 0).map(|source| Use {
+                service: name,
+                source: Path::new(source),
+                is_writable: volume["read_only"] != true,
+            }));
         }
     }
-    for (source, names) in users.into_iter().filter(|(_, names)| names.len() > 1) {
-        let source = source.rsplit('/').next().unwrap_or(source);
-        for name in names {
-            remarks.leave_out(
-                name,
-                format!("the sharing of {source}: each machine has its own files"),
-            );
+    for (outer, inner) in uses
+        .iter()
+        .flat_map(|outer| uses.iter().map(move |inner| (outer, inner)))
+    {
+        let are_two =
+            outer.service != inner.service || count_of(&project.services[outer.service]) > 1;
+        if are_two
+            && inner.source.starts_with(outer.source)
+            && (outer.is_writable || inner.is_writable)
+        {
+            let name = inner.source.file_name().unwrap_or_default().display();
+            for service in [outer.service, inner.service] {
+                remarks.leave_out(
+                    service,
+                    format!("the sharing of {name}: each machine has its own files"),
+                );
+            }
         }
     }
 }

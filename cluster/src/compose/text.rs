@@ -1,5 +1,7 @@
 //! Prints the cluster file, with comments that say what was left out and why a service is no node.
 
+use std::time::Duration;
+
 use afterimage_disk::diagnostic::safe_line;
 
 use super::ComposeOptions;
@@ -28,6 +30,7 @@ fn pair(key: &str, value: &toml::Value) -> String {
 
 pub fn print(
     options: &ComposeOptions,
+    start_limit: Option<Duration>,
     variables: &VariableSources,
     secrets: Vec<String>,
     tables: &[Table],
@@ -51,6 +54,10 @@ pub fn print(
     text += "version = 1\n";
     if !options.images.is_empty() {
         text += &pair("images", &seen_from_file(options.images).into());
+    }
+    if let Some(limit) = start_limit {
+        text += "# The time that the health checks allow, one after another.\n";
+        text += &pair("start_limit", &format!("{}s", limit.as_secs()).into());
     }
     if let Some(env_file) = &variables.env_file {
         text += &pair("variables", &variables.names.clone().into());

@@ -6,7 +6,7 @@ use path_clean::clean;
 use pathdiff::diff_paths;
 use serde_json::{Value, json};
 
-use super::project::{Mapping, entries, text_of};
+use super::project::{Mapping, entries, flag_of, text_of};
 
 /// What a service mounts from there belongs to the host's system, such as Docker's socket.
 const HOST_SYSTEM_DIRS: [&str; 6] = ["/dev", "/etc", "/proc", "/run", "/sys", "/var/run"];
@@ -61,7 +61,7 @@ pub fn normalize(volume: &Value, dir: &Path) -> Result<(String, Value), String> 
             text_of(&volume["source"]).unwrap_or_default(),
             text_of(&volume["target"])
                 .ok_or_else(|| format!("the volume {volume} has no target"))?,
-            volume["read_only"] == true,
+            flag_of(&volume["read_only"]) == Some(true),
         ),
     };
     let source = match (source.strip_prefix("~/"), std::env::home_dir()) {

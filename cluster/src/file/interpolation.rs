@@ -6,12 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::path::Path;
+use std::str::Chars;
 
 use afterimage_sim::plan::seed_file::line_of;
 use afterimage_sim::user_files::encoding::decode;
 
 const NESTING_MAX: usize = 32;
 const VALUE_BYTES_MAX: usize = 1 << 20;
+/// The limit for all uses of variables together. A short file could otherwise repeat a long value without end.
+const USED_BYTES_MAX: usize = 64 << 20;
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// A variable of a file.
@@ -30,6 +33,10 @@ pub struct Variables {
     pub own: BTreeMap<String, String>,
     /// Those of the project's `.env`.
     pub defaults: Definitions,
+    /// The last resort: the variables of included projects, and the project's name.
+    pub local: BTreeMap<String, LocalVariable>,
+    /// The names that neither `own` nor `defaults` had, with whether the file being read had them.
+    pub sought: BTreeMap<String, bool>,
     /// The names that were replaced with their values, except within files of variables.
     pub copied: BTreeSet<String>,
     /// The names that were used without a value or a default.
@@ -38,6 +45,14 @@ pub struct Variables {
     earlier: Definitions,
     /// What the value that is being read needs so far.
     needs: BTreeSet<String>,
+    used_bytes: usize,
+}
+
+#[derive(Clone)]
+pub struct LocalVariable {
+    pub value: String,
+    /// What a cluster file has in its place.
+    pub written: String,
 }
 
 /// What takes the place of a variable that is set.
@@ -103,12 +118,25 @@ impl Variables {
             self.needs.insert(name.to_owned());
             return Some(value.clone());
         }
-        let found = self.earlier.get(name).or(self.defaults.get(name))?;
-        self.needs.extend(found.needs.iter().cloned());
-        if !self.earlier.contains_key(name) {
+        if let Some(found) = self.defaults.get(name) {
+            self.needs.extend(found.needs.iter().cloned());
             self.needs.insert(name.to_owned());
+            return Some(found.value.clone());
         }
+        let earlier = self.earlier.get(name);
+        *self.sought.entry(name.to_owned()).or_insert(true) &= earlier.is_some();
+        let Some(found) = earlier else {
+            return Some(self.local.get(name)?.value.clone());
+        };
+        self.needs.extend(found.needs.iter().cloned());
         Some(found.value.clone())
+    }
+
+    /// What a cluster file has for a variable that is set.
+    pub fn written(&self, name: &str) -> String {
+        let is_global = self.own.contains_key(name) || self.defaults.contains_key(name);
+        let local = self.local.get(name).filter(|_| !is_global);
+        local.map_or_else(|| reference(name), |local| local.written.clone())
     }
 
     /// The present values choose between a variable and its default, also for a reference.
@@ -145,10 +173,14 @@ impl Variables {
         let value = self
             .get(name)
             .filter(|it| !it.is_empty() || !rest.starts_with(':'));
+        self.used_bytes += value.as_ref().map_or(0, String::len);
+        if self.used_bytes > USED_BYTES_MAX {
+            return Err("the variables expand to more than 64 MiB".to_owned());
+        }
         let mut operation = rest.strip_prefix(':').unwrap_or(rest).chars();
         match (operation.next(), value) {
             _ if name.is_empty() => Err(format!("`${{{expression}}}` names no variable")),
-            (None | Some('-' | '?'), Some(_)) if form == Form::Reference => Ok(reference(name)),
+            (None | Some('-' | '?'), Some(_)) if form == Form::Reference => Ok(self.written(name)),
             (None | Some('-' | '?'), Some(value)) => {
                 self.copied.insert(name.to_owned());
                 Ok(value)
@@ -169,55 +201,80 @@ impl Variables {
         }
     }
 
-    /// Reads a file such as `.env`. A value may use the earlier ones.
+    /// Reads a file such as `.env`. A value may use the earlier ones. No message quotes the file, because
+    /// any part of it may be a secret.
     pub fn read_file(&mut self, whole: &str) -> Result<Definitions, String> {
-        let (mut text, copied) = (whole, self.copied.clone());
-        while let Some(line) = text.trim_start().lines().next() {
-            text = text.trim_start();
-            self.needs.clear();
-            let pair = line
-                .split_once(['=', ':'])
-                .filter(|_| !line.starts_with('#'));
-            let (name, value) = if let Some((name, _)) = pair {
-                // The message quotes nothing, because the value may be a secret.
-                let (value, rest) = self.read_value(&text[name.len() + 1..]).map_err(|_| {
-                    let number = line_of(whole, whole.len() - text.len());
-                    format!("line {number}: the value has an open quote, or a `$` that can't be interpolated")
-                })?;
-                text = rest;
-                (name.strip_prefix("export ").unwrap_or(name), Some(value))
-            } else {
-                text = &text[line.len()..];
-                (line, self.get(line.trim()))
-            };
-            if let Some(value) = value {
-                let needs = mem::take(&mut self.needs);
-                self.earlier
-                    .insert(name.trim().to_owned(), Definition { value, needs });
-            }
+        if whole.trim_end().contains('\r') && !whole.trim_end().contains('\n') {
+            return Err("its lines end with carriage returns; use line feeds".to_owned());
+        }
+        let copied = self.copied.clone();
+        let mut text = whole.trim_start();
+        while !text.is_empty() {
+            let rest = self.read_statement(text).map_err(|why| {
+                format!("line {}: {why}", line_of(whole, whole.len() - text.len()))
+            })?;
+            text = rest.trim_start();
         }
         self.copied = copied;
         Ok(mem::take(&mut self.earlier))
     }
 
+    /// Takes a comment or a variable from the start of the text, and returns the rest.
+    fn read_statement<'a>(&mut self, text: &'a str) -> Result<&'a str, &'static str> {
+        if text.starts_with('#') {
+            return Ok(text.split_once('\n').map_or("", |(_, rest)| rest));
+        }
+        let exported = text
+            .strip_prefix("export")
+            .filter(|rest| rest.starts_with(is_blank));
+        let text = exported.unwrap_or(text);
+        let (name, rest) = text.split_at(text.find(['=', ':', '\n']).unwrap_or(text.len()));
+        let name = name.trim();
+        let is_allowed = |c: char| c.is_alphanumeric() || "_.-[]".contains(c);
+        if name.is_empty() || !name.chars().all(is_allowed) {
+            return Err(
+                "a name has only letters, digits and `_.-[]`, and a value of several lines needs quotes",
+            );
+        }
+        self.needs.clear();
+        let (value, rest) = match rest.strip_prefix(['=', ':']) {
+            Some(rest) => {
+                let read = self.read_value(rest.trim_start_matches(is_blank));
+                let (value, rest) = read.map_err(|_| {
+                    if self.used_bytes > USED_BYTES_MAX {
+                        "the variables expand to more than 64 MiB"
+                    } else {
+                        "the value has an open quote, or a `$` that can't be interpolated"
+                    }
+                })?;
+                (Some(value), rest)
+            }
+            None => (self.get(name), rest),
+        };
+        if let Some(value) = value {
+            let needs = mem::take(&mut self.needs);
+            self.earlier
+                .insert(name.to_owned(), Definition { value, needs });
+        }
+        Ok(rest)
+    }
+
     /// Returns the value at the start of the text, and the text after it. Quotes may span lines.
     fn read_value<'a>(&mut self, text: &'a str) -> Result<(String, &'a str), String> {
-        let mut chars = text.trim_start_matches([' ', '\t']).chars();
+        let mut chars = text.chars();
         let Some(quote @ ('"' | '\'')) = chars.next() else {
             let (line, rest) = text.split_once('\n').unwrap_or((text, ""));
             let value = line.split(" #").next().unwrap_or(line);
-            return Ok((self.interpolate(value.trim(), Form::Value)?, rest));
+            return Ok((self.interpolate(value.trim_end(), Form::Value)?, rest));
         };
         let mut value = String::new();
         loop {
             match chars.next().ok_or("a quote is not closed")? {
                 c if c == quote => break,
-                '\\' => match (quote, chars.next().unwrap_or('\\')) {
-                    ('"', 'n') => value.push('\n'),
-                    ('"', 't') => value.push('\t'),
-                    ('"', '$') => value += "$$",
-                    ('"', c @ ('"' | '\\')) | ('\'', c @ '\'') => value.push(c),
-                    (_, c) => value.extend(['\\', c]),
+                '\\' => match chars.next().unwrap_or('\\') {
+                    c if c == quote => value.push(c),
+                    c if quote == '"' => value += &unescaped(c, &mut chars),
+                    c => value.extend(['\\', c]),
                 },
                 c => value.push(c),
             }
@@ -229,6 +286,40 @@ impl Variables {
         };
         Ok((value, chars.as_str()))
     }
+}
+
+fn is_blank(c: char) -> bool {
+    c.is_whitespace() && c != '\n'
+}
+
+/// What a backslash and this letter stand for in double quotes, before the interpolation.
+fn unescaped(letter: char, rest: &mut Chars) -> String {
+    let code = match letter {
+        '$' => return "$$".to_owned(),
+        '\\' => b'\\',
+        'a' => 7,
+        'b' => 8,
+        't' => 9,
+        'n' => 10,
+        'v' => 11,
+        'f' => 12,
+        'r' => 13,
+        '0' => {
+            let count = rest
+                .clone()
+                .take(3)
+                .take_while(char::is_ascii_digit)
+                .count();
+            let digits = String::from_iter(rest.take(count));
+            match u8::from_str_radix(&digits, 8) {
+                Ok(code) if count == 3 => code,
+                // Compose drops the zero even then.
+                _ => return format!("\\{digits}"),
+            }
+        }
+        _ => return format!("\\{letter}"),
+    };
+    char::from(code).to_string()
 }
 
 #[cfg(test)]

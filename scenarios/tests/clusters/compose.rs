@@ -8,7 +8,7 @@ use crate::shell::Shell;
 
 const COMPOSE: &str = r#"
 name: shop
-include: [other.yaml]
+models: {}
 x-db: &db
   image: db:${TAG:-1}
   restart: always
@@ -38,6 +38,7 @@ secrets: { key: { file: key.txt } }
 
 const EXPECTED: &str = r##"
 version = 1
+start_limit = "105s"
 variables = ["FROM_SHELL", "db.env:A"]
 env_file = ".env"
 [[node]]
@@ -46,13 +47,14 @@ aliases = ["leader", "primary", "shop-primary"]
 image = "db:3"
 command = ["serve", "--peer", "10.0.0.2:1,10.5.0.30", "--tag", "$HOME x", "#1"]
 health = ["ping", "db"]
+restart = "always"
 data = ["/var/lib/db", "/var/lib/wal"]
 mounts = { "/etc/db.conf" = "db.conf", "/run/secrets/key" = "key.txt" }
 env = { A = "{$db.env:A}", B = "override", FROM_SHELL = "{$FROM_SHELL}" }
 [[node]]
 count = 2
 hostname = "replica-{id}"
-aliases = ["replica"]
+aliases = ["replica", "shop-replica-{replica}"]
 image = "base"
 after = ["primary", "schema"]
 health = "test -e /up"
@@ -60,14 +62,17 @@ mounts = { "/conf" = "sub/conf" }
 env = { A = "1", B = "2", FLAG = "yes" }
 [[setup]]
 hostname = "schema"
+aliases = ["shop-schema-1"]
 image = "shop-schema"
 entrypoint = []
 command = ["make"]
 user = "7:7"
 workdir = "/src"
 after = []
+in_order = false
 [[client]]
 hostname = "load-client"
+aliases = ["shop-load-client-1"]
 image = "tools"
 data = ["/peek"]
 takes_faults = false
@@ -96,18 +101,16 @@ fn each_key_is_converted_or_listed_as_left_out() {
         "{written}"
     );
     for remark in [
-        "the file's key `include`",
+        "the file's key `models`",
         "`build`: build the image first",
         "`cap_add` (load-client)",
         "`deploy.resources` (replica)",
         "`ipv4_address`",
-        "`restart`",
         "the host's files for /var/lib/wal",
         "the services that need --profile debug (debug)",
         "the sharing of data: each machine has its own files (load-client, primary)",
         "the times of `healthcheck`",
         "the volume at /docker.sock",
-        "the wait for the mere start of primary (schema)",
         "written with their values: TAG",
         "each run reads their values: FROM_SHELL, db.env:A",
     ] {
@@ -176,6 +179,7 @@ secrets: { one: { file: one }, two: { file: two } }",
     let expected = "version = 1
         [[node]]
         hostname = 'a'
+        aliases = ['myapp-a-1']
         image = 'myapp-a'
         command = ['${name}']
         mounts.'/etc/database' = 'conf'
@@ -184,6 +188,7 @@ secrets: { one: { file: one }, two: { file: two } }",
         mounts.'/run/secrets/two' = 'two'
         [[node]]
         hostname = 'b'
+        aliases = ['myapp-b-1']
         image = 'b'
         data = ['/v']";
     let written = shell.read("cluster.toml");
@@ -246,6 +251,13 @@ configs: { c: { content: $PW } }",
 fn a_bad_file_is_refused_with_its_cause_and_nothing_is_written() {
     let shell = Shell::new();
     shell.refuses("compose", "this directory has none of compose.yaml");
+    shell.put("url.env", "URL=x://$OWN");
+    shell.put("json.env", "A={\n  \"b\": 1\n}");
+    shell.put("mac.env", "A=1\rB=2\r");
+    shell.put(
+        "large.env",
+        &format!("A={}\n{}", "0".repeat(100_000), "B=$A\n".repeat(700)),
+    );
     let level = |number: u32| {
         format!(
             "a{}: &a{0} [{}]\n",
@@ -255,7 +267,8 @@ fn a_bad_file_is_refused_with_its_cause_and_nothing_is_written() {
     };
     let bomb = "a0: &a0 x\n".to_owned() + &String::from_iter((0..12).map(level));
     for (text, expected) in [
-        ("", "no compose file"),
+        ("[]", "no compose file"),
+        ("", "no `services`"),
         ("services: [", "line 1"),
         ("services: {}", "no `services`"),
         (
@@ -291,12 +304,198 @@ fn a_bad_file_is_refused_with_its_cause_and_nothing_is_written() {
             "services: { a: { image: x, environment: [$PATH] } }",
             "a variable in the name {$PATH}",
         ),
+        (
+            "services: { a: { image: x, scale: '3#' } }",
+            "\"3#\" is no number of replicas",
+        ),
+        (
+            "services: { a: { image: x, scale: 2, deploy: { replicas: 3 } } }",
+            "differ",
+        ),
+        (
+            "services: { a: { image: x, restart: often } }",
+            "`restart` is",
+        ),
+        (
+            "services: { a: { image: x, env_file: no.env } }",
+            "no.env does not exist",
+        ),
+        (
+            "services: { a: { image: x, env_file: [{ path: url.env, format: raw }] } }",
+            "`format: raw`",
+        ),
+        (
+            "services: { a: { image: x, env_file: json.env } }",
+            "json.env: line 2: a name has only",
+        ),
+        (
+            "services: { a: { image: x, env_file: mac.env } }",
+            "carriage returns",
+        ),
+        (
+            "services: { a: { image: x, env_file: large.env } }",
+            "more than 64 MiB",
+        ),
+        (
+            "services: { a: { image: x, env_file: url.env, environment: [OWN=1] } }",
+            "url.env uses OWN",
+        ),
+        (
+            "services: { a: { image: x, command: 'a $PATH && b' } }",
+            "write it as a list",
+        ),
+        ("include: [compose.yaml]", "`include` has a cycle"),
         (&bomb, "compose.yaml: "),
     ] {
         shell.put("compose.yaml", text);
         shell.refuses("compose", expected);
     }
     assert!(!shell.path("cluster.toml").exists());
+}
+
+/// Converts the project, and returns its `[[node]]` tables as they are written.
+fn nodes_of(shell: &Shell, env: &str) -> Vec<Value> {
+    shell.sh(&format!("rm -f cluster.toml; {env} afterimage compose"), 0);
+    let file: Value = toml::from_str(&shell.read("cluster.toml")).unwrap();
+    file["node"].as_array().unwrap().clone()
+}
+
+#[test]
+fn the_files_are_those_that_compose_takes() {
+    let shell = Shell::new();
+    shell.sh("mkdir common; ln -s common/base.yaml compose.yaml", 0);
+    shell.put(
+        "common/base.yaml",
+        "services: { a: { image: 'db:${TAG:-0}' } }",
+    );
+    shell.put(".env", "TAG=1");
+    shell.put("compose.override.yml", "# Only a comment.");
+    shell.put(
+        "compose.override.yaml",
+        "services: { a: { image: ignored } }",
+    );
+    shell.put(
+        "more.yaml",
+        "include: [common/part.yaml]\nservices:\n  a:\n",
+    );
+    shell.put(
+        "common/part.yaml",
+        "services: { b: { image: 'db:$TAG$OWN', user: $OWN, volumes: ['./.env:/e:ro'] } }",
+    );
+    shell.put("common/.env", "TAG=2\nOWN=3");
+    let images = |nodes: &[Value]| {
+        Vec::from_iter(nodes.iter().map(|node| node["image"].to_string())).join(" ")
+    };
+    assert_eq!(images(&nodes_of(&shell, "")), r#""db:1""#);
+    let nodes = nodes_of(&shell, "COMPOSE_FILE=compose.yaml:more.yaml");
+    assert_eq!(images(&nodes), r#""db:1" "db:13""#);
+    assert_eq!(nodes[1]["user"].as_str(), Some("{$common/.env:OWN}"));
+    assert_eq!(nodes[1]["mounts"]["/e"].as_str(), Some("common/.env"));
+    for (line, expected) in [
+        ("COMPOSE_FILE=no.yaml", "COMPOSE_FILE names \"no.yaml\""),
+        (
+            "COMPOSE_FILE=common/part.yaml",
+            "a second file of variables",
+        ),
+    ] {
+        shell.put(".env", line);
+        shell.refuses("compose --out other.toml", expected);
+    }
+}
+
+#[test]
+fn values_are_merged_and_spelled_as_compose_does_it() {
+    let shell = Shell::new();
+    shell.put("a.env", "HIDDEN=1");
+    shell.put(
+        "compose.yaml",
+        &format!(
+            r#"name: shop
+x-one: &one 1
+x-many: [{}]
+services:
+  a:
+    image: db
+    user: ""
+    entrypoint: old
+    command: run "a\qb" $$(c d) 2>e
+    env_file: a.env
+    environment: {{ A: 1.0, B: 0755, C: 1e6, E: 09, F: "09", D: $COMPOSE_PROJECT_NAME, HIDDEN: }}
+    networks: {{ default: {{ aliases: [kept] }} }}
+    deploy: {{ restart_policy: {{ condition: on-failure, max_attempts: 2 }} }}
+  b: {{ image: db, links: [a] }}"#,
+            "*one,".repeat(120)
+        ),
+    );
+    shell.put(
+        "compose.override.yaml",
+        "services: { a: { entrypoint: null, networks: { default: null } } }",
+    );
+    let expected = "hostname = 'a'
+        aliases = ['kept', 'shop-a-1']
+        image = 'db'
+        command = ['run', 'aqb', '$(c d)']
+        restart = 'on-failure:2'
+        env = { A = '1', B = '493', C = '1e+06', D = 'shop', E = '9', F = '09' }";
+    let nodes = nodes_of(&shell, "COMPOSE_PROJECT_NAME=");
+    assert_eq!(nodes[0], toml::from_str(expected).unwrap());
+    assert_eq!(nodes[1]["after"], vec!["a"].into());
+}
+
+#[test]
+fn the_members_of_a_cluster_take_the_faults_and_their_lost_sharing_is_listed() {
+    let shell = Shell::new();
+    shell.sh("mkdir -p common/inner; touch common/inner/a conf", 0);
+    shell.put(
+        "compose.yaml",
+        "services:
+          api: { image: api, volumes: [/data, './common:/c', './conf:/conf:ro'] }
+          store: { image: db, scale: 7, volumes: ['v:/data', './common/inner:/c:ro', './conf:/conf:ro'] }",
+    );
+    let expected = [
+        "[[node]] store [[helper]] api",
+        "the sharing of inner: each machine has its own files (api, store)",
+        "the sharing of v: each machine has its own files (store)",
+    ];
+    assert!(
+        !shell
+            .prints("compose", 0, &expected)
+            .contains("sharing of conf")
+    );
+}
+
+#[test]
+fn steps_that_run_once_follow_only_their_dependencies_and_replicas_have_their_names() {
+    let shell = require!(with_base_image());
+    shell.put(
+        "compose.yaml",
+        "name: shop
+services:
+  a-init: { image: base, command: sh -c 'until nc shop-db-2 80; do sleep 1; done' }
+  z-init: { image: base, command: ['true'] }
+  cache: { image: base, command: nc -ll -p 80 -e true }
+  db:
+    image: base
+    scale: 2
+    command: nc -ll -p 80 -e hostname
+    healthcheck: { test: [CMD, 'true'] }
+    depends_on: { z-init: { condition: service_completed_successfully } }
+  founder: { image: base, restart: 'no', command: nc shop-db-1 80, depends_on: [db] }",
+    );
+    shell.prints(
+        "compose --images images",
+        0,
+        &["[[setup]] a-init, founder, z-init"],
+    );
+    shell.put(
+        "a.plan",
+        "plan 4\nscenario case\ncluster nodes=3 duration_ms=200",
+    );
+    let trace = shell.runs_to_its_end("replay a.plan --cluster cluster.toml --trace");
+    for name in ["db-2", "db-3"] {
+        let is_answer = |line: &str| line.contains(" log ") && line.ends_with(name);
+        assert!(trace.lines().any(is_answer), "{name}: {trace}");
+    }
 }
 
 #[test]
