@@ -251,13 +251,6 @@ configs: { c: { content: $PW } }",
 fn a_bad_file_is_refused_with_its_cause_and_nothing_is_written() {
     let shell = Shell::new();
     shell.refuses("compose", "this directory has none of compose.yaml");
-    shell.put("url.env", "URL=x://$OWN");
-    shell.put("json.env", "A={\n  \"b\": 1\n}");
-    shell.put("mac.env", "A=1\rB=2\r");
-    shell.put(
-        "large.env",
-        &format!("A={}\n{}", "0".repeat(100_000), "B=$A\n".repeat(700)),
-    );
     let level = |number: u32| {
         format!(
             "a{}: &a{0} [{}]\n",
@@ -304,6 +297,25 @@ fn a_bad_file_is_refused_with_its_cause_and_nothing_is_written() {
             "services: { a: { image: x, environment: [$PATH] } }",
             "a variable in the name {$PATH}",
         ),
+        (&bomb, "compose.yaml: "),
+    ] {
+        shell.put("compose.yaml", text);
+        shell.refuses("compose", expected);
+    }
+    assert!(!shell.path("cluster.toml").exists());
+}
+
+#[test]
+fn what_compose_refuses_or_would_read_differently_is_refused_by_name() {
+    let shell = Shell::new();
+    shell.put("url.env", "URL=x://$OWN");
+    shell.put("json.env", "A={\n  \"b\": 1\n}");
+    shell.put("mac.env", "A=1\rB=2\r");
+    shell.put(
+        "large.env",
+        &format!("A={}\n{}", "0".repeat(100_000), "B=$A\n".repeat(700)),
+    );
+    for (text, expected) in [
         (
             "services: { a: { image: x, scale: '3#' } }",
             "\"3#\" is no number of replicas",
@@ -345,12 +357,10 @@ fn a_bad_file_is_refused_with_its_cause_and_nothing_is_written() {
             "write it as a list",
         ),
         ("include: [compose.yaml]", "`include` has a cycle"),
-        (&bomb, "compose.yaml: "),
     ] {
         shell.put("compose.yaml", text);
         shell.refuses("compose", expected);
     }
-    assert!(!shell.path("cluster.toml").exists());
 }
 
 /// Converts the project, and returns its `[[node]]` tables as they are written.
