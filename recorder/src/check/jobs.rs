@@ -216,7 +216,7 @@ impl Jobs {
         let own = [Some(&*self.scratch), base, recorder.dir];
         let own = Vec::from_iter(own.into_iter().flatten());
         let options = SandboxOptions {
-            // Recorded runs are for later saves and second crashes, which a resumed search repeats.
+            // A checkpoint stands for the program as it was recorded, also in its next runs.
             ignores_lookups: recorder.dir.is_some(),
             ..self.sandbox.clone()
         };
