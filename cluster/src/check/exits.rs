@@ -31,6 +31,11 @@ pub(crate) const EARLY_CRASH: Exemption = Exemption {
     warns: true,
 };
 
+pub(crate) const RESTART_POLICY: Exemption = Exemption {
+    reason: "which its `restart` policy allows",
+    warns: false,
+};
+
 /// What a process has left of [`EXCUSE_US`], for each cause. A new process has no excuse.
 #[derive(Default, Clone, Copy)]
 pub(crate) struct Excuse {
@@ -101,8 +106,14 @@ impl Circumstances {
     }
 }
 
+/// A shell reports the signal of its child as an exit code.
+fn signal_of(status: ExitStatus) -> Option<i32> {
+    status.signal().or(status.code().map(|code| code - 128))
+}
+
 /// A supervisor restarts a program after a crash too, but the crash is still a bug.
-fn is_crash(signal: Option<i32>) -> bool {
+pub(crate) fn is_crash(status: ExitStatus) -> bool {
+    let signal = signal_of(status);
     MISTAKES.iter().any(|(mistake, _)| signal == Some(*mistake))
         || matches!(signal, Some(libc::SIGABRT | libc::SIGTRAP))
 }
@@ -132,8 +143,6 @@ pub(crate) struct NodeExit {
     pub has_ever_worked: bool,
     /// This process is a later one, and has not survived its start.
     pub is_restarting: bool,
-    /// Its last words tell of a panic or a failed assertion.
-    pub has_panicked: bool,
 }
 
 pub(crate) enum ExitVerdict {
@@ -149,7 +158,7 @@ pub(crate) enum ExitVerdict {
 }
 
 impl NodeExit {
-    /// `supervise` is asked only about an exit that no fault excuses, and that is no crash.
+    /// `supervise` is asked only about an exit that no fault excuses.
     pub fn check(&self, supervise: impl FnOnce() -> Supervision) -> ExitVerdict {
         let NodeExit { node, status, .. } = *self;
         let (rule, what) = if self.is_restarting {
@@ -158,29 +167,23 @@ impl NodeExit {
             (RuleId::NodeStaysUp, "has exited by itself")
         };
         let mut found = Finding::of_node(node, rule, format!("n{node} {what} ({status})"));
-        // A shell reports the signal of its child as an exit code.
-        let signal = status.signal().or(status.code().map(|code| code - 128));
-        if let Some(exemption) = self.circumstances.of_end(signal) {
+        if let Some(exemption) = self.circumstances.of_end(signal_of(status)) {
             return ExitVerdict::Excused {
                 found,
                 exemption,
                 wait_us: None,
             };
         }
-        match (!is_crash(signal)).then(supervise) {
-            Some(Supervision::Restart { wait_us }) => {
-                let exemption = Exemption {
-                    reason: "which its `restart` policy allows",
-                    warns: self.has_panicked,
-                };
+        match supervise() {
+            Supervision::Restart { wait_us } => {
                 return ExitVerdict::Excused {
                     found,
-                    exemption,
+                    exemption: RESTART_POLICY,
                     wait_us: Some(wait_us),
                 };
             }
-            Some(Supervision::Loop) => found.detail += ", in a loop of restarts",
-            Some(Supervision::NotCovered) | None => {}
+            Supervision::Loop => found.detail += ", in a loop of restarts",
+            Supervision::NotCovered => {}
         }
         if self.has_ever_worked {
             ExitVerdict::Broken(found)

@@ -29,6 +29,8 @@ pub(crate) struct Supervisor {
 
 pub(crate) struct SupervisedExit {
     pub is_success: bool,
+    /// A crash, a panic or corrupt memory, which no policy covers.
+    pub is_bug: bool,
     pub ran_us: u64,
     /// The process had come up, and no fault is in force.
     pub is_relapse: bool,
@@ -46,7 +48,7 @@ pub(crate) enum Supervision {
 
 impl Supervisor {
     pub fn follow_exit(&mut self, policy: RestartPolicy, exit: &SupervisedExit) -> Supervision {
-        if !policy.covers(exit.is_success, self.restarts) {
+        if exit.is_bug || !policy.covers(exit.is_success, self.restarts) {
             return Supervision::NotCovered;
         }
         if exit.ran_us >= STABLE_US {

@@ -117,7 +117,7 @@ fn merge(base: &mut Mapping, over: Mapping) {
     for (key, value) in over {
         match (base.get_mut(&key), value) {
             (Some(Value::Object(old)), Value::Object(new)) if key == "environment" => {
-                old.extend(new)
+                old.extend(new);
             }
             (Some(Value::Object(old)), Value::Object(new)) if key == "volumes" => old.extend(new),
             (Some(Value::Object(old)), Value::Object(new)) => merge(old, new),

@@ -415,7 +415,7 @@ impl Translation<'_> {
         }
         match (policy, role) {
             (Some(policy), TableRole::Node | TableRole::Helper) => {
-                self.keys.push(("restart", policy.into()))
+                self.keys.push(("restart", policy.into()));
             }
             (Some(_), TableRole::Client) => self
                 .remarks

@@ -12,7 +12,6 @@ use afterimage_sim::verdict::RuleId;
 
 use super::findings::with_log;
 use super::guest::{GuestState, RESTART_US};
-use super::log_excerpt::is_panic;
 use super::stage::Stage;
 use super::surroundings::{Hardware, ProgramWorld, hardware};
 use crate::check::exits::{Circumstances, Excuse, ExitVerdict, NodeExit};
@@ -108,7 +107,6 @@ impl Exit {
             circumstances: node.excuses.circumstances(hardware, is_expected),
             has_ever_worked: stage != Stage::Starting && node.has_sent_data,
             is_restarting: node.starts > 1 && !node.has_survived_start(hardware, world.now_us),
-            has_panicked: node.log.last_words().iter().any(|line| is_panic(line)),
         };
         let outcome = match exit.check(|| node.supervisor.follow_exit(policy, supervised)) {
             ExitVerdict::Excused {

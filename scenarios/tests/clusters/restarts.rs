@@ -39,6 +39,7 @@ fn an_exit_that_the_policy_repairs_is_excused_and_shown() {
         ("on-failure:1", "exit 1"),
         ("always", "kill -SEGV $$"),
         ("always", "kill -ABRT $$"),
+        ("always", "echo panic: no peer; exit 2"),
     ] {
         shell.replays(
             &server(policy, "", &twice(end)),
@@ -47,9 +48,6 @@ fn an_exit_that_the_policy_repairs_is_excused_and_shown() {
             &["fail(node-restarts)"],
         );
     }
-    let panics = server("always", "", &twice("echo panic: no peer; exit 2"));
-    let text = shell.replays(&panics, KILL, 0, &[EXCUSED]);
-    assert!(text.contains("  note"), "{text}");
     shell.put_cluster(&server("sometimes", "", "true"), "");
     shell.refuses(REPLAY, "`restart` is \"no\", \"on-failure\"");
 }
@@ -66,7 +64,7 @@ fn the_policy_excuses_no_loop_no_corrupt_memory_and_no_lost_data() {
         ("./toy server & sleep 0.3; exit 1", &["recovered", in_loop]),
         (
             "[ $start != 2 ] || { echo 'free(): double free detected in tcache 2'; exit 1; }",
-            &["its memory is corrupt"],
+            &["fail(node-restarts)", "double free"],
         ),
         (
             "[ $start != 2 ] || { find /data -type f ! -name starts -delete; exit 1; }",
@@ -74,6 +72,25 @@ fn the_policy_excuses_no_loop_no_corrupt_memory_and_no_lost_data() {
         ),
     ] {
         shell.replays(&server("always", "", script), CUT, 1, expected);
+    }
+}
+
+#[test]
+fn the_policy_of_a_helper_is_shown_and_covers_no_crash() {
+    let shell = require!(toy());
+    for (end, status, expected) in [
+        ("exit 1", 0, EXCUSED),
+        ("kill -SEGV $$", 3, "has ended"),
+        (
+            "echo free\\(\\): double free detected in tcache 2; exit 1",
+            3,
+            "has ended",
+        ),
+    ] {
+        let script = format!("[ ! -e /tmp/old ] || exec sleep 1000; touch /tmp/old; {end}");
+        let helper = format!("[[helper]]\nrestart = 'always'\ncommand = {script:?}\n");
+        let file = format!("{}\n{helper}", cluster_file("register", 1, ""));
+        shell.replays(&file, KILL, status, &[expected]);
     }
 }
 

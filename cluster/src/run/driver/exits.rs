@@ -4,17 +4,20 @@ use std::process::ExitStatus;
 
 use afterimage_host::NodeId;
 use afterimage_sim::execute::world::{self, Members};
+use afterimage_sim::report::Finding;
 use afterimage_sim::trace::TraceEvent;
+use afterimage_sim::verdict::RuleId;
 
 use super::ProgramRun;
 use crate::check::corruption::reported_corruption;
-use crate::check::exits::EARLY_CRASH;
+use crate::check::exits::{EARLY_CRASH, RESTART_POLICY, is_crash};
 use crate::check::supervisor::SupervisedExit;
 use crate::model::{Exemption, GapKind, GuestRole};
 use crate::run::exits::{Exit, ExitOutcome, crash_finding};
 use crate::run::findings::with_log;
 use crate::run::guest::RESTART_US;
 use crate::run::health::is_any_out_of_reach;
+use crate::run::log_excerpt::is_panic;
 use crate::run::readiness::READY_EVERY_US;
 use crate::run::stage::Stage;
 use crate::run::startup::SupportExit;
@@ -61,8 +64,10 @@ impl ProgramRun {
         let has_come_up = find_hardware(world, id).is_none_or(|node| node.is_up());
         let has_fault = !world.is_healed()
             && is_any_out_of_reach(world, &self.guests, &self.roster.required(world));
+        let tells_of_bug = |line: &String| is_panic(line) || reported_corruption(line).is_some();
         SupervisedExit {
             is_success: status.success(),
+            is_bug: is_crash(status) || guest.log.last_words().iter().any(tells_of_bug),
             ran_us,
             is_relapse: self.stage != Stage::Starting && has_come_up && !has_fault,
             steps_begun: world.schedule.begun,
@@ -158,6 +163,12 @@ impl ProgramRun {
         {
             SupportExit::Succeeded => self.trace_log(id, "log", || "(has succeeded)".to_owned()),
             SupportExit::Retry { wait_us } => {
+                if !role.is_setup() {
+                    let detail = format!("the helper {role} has exited by itself ({status})");
+                    let found = Finding::of_node(id, RuleId::NodeStaysUp, detail);
+                    let log = &self.guests[id].log;
+                    (self.findings).add(with_log(found, Some(RESTART_POLICY), log));
+                }
                 self.guests[id].log.push(format!("({status})"));
                 self.world.boot_in(id, wait_us);
             }
