@@ -46,6 +46,7 @@ pub use jobs::Isolation;
 pub(crate) use jobs::{JobRecorder, WITHOUT_NAMESPACES};
 pub(crate) use message::Rejection;
 pub(crate) use observe::{NextRun, NextRunCheck, first_word};
+pub(crate) use oracle::Halt;
 pub(crate) use runner::{CheckRunner, ProgramRun};
 pub use settings::SearchOptions;
 pub(crate) use stale_locks::LockAge;

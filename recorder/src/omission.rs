@@ -249,7 +249,7 @@ pub(crate) enum Omission {
     )]
     LaterSavesDiffer,
     #[error(
-        "saving after a crash: the run after the crash goes wrong ({0}), but not each time, and no run without the crash does. \
+        "saving after a crash: the run after the crash goes wrong ({0}), but not each time in that way, and no run without the crash loses as much. \
          Look for a race in the recovery, or make the workload repeatable"
     )]
     UnsteadyLoss(String),

@@ -33,7 +33,7 @@ pub(super) enum Outcome {
     Differs,
     /// The run has no control, skips an ID, or differs in a way that random data explains.
     Unlike,
-    /// The run has lost data as no control has, but not in each round. With the loss in words.
+    /// The run has lost data as no control has, but not the same in each round. With the loss in words.
     Unsteady(String),
     CannotRun(Omission),
     /// Each further run would take as long.
@@ -225,7 +225,7 @@ impl<'a> Judge<'a, '_> {
             },
         };
         if !self.confirm(state, &mut loss, control_files)? {
-            return self.unconfirmed(loss, control_files);
+            return self.unconfirmed(loss, &rerun, control_files);
         }
         Ok(Outcome::Harmed(Box::new(Harmed {
             loss,
@@ -410,15 +410,24 @@ impl<'a> Judge<'a, '_> {
             || !view(self.checker, &state.after)?.has_data_of(&view(self.checker, &state.before)?))
     }
 
-    /// A racy recovery loses data only sometimes. Chance explains a loss only if the controls vary too.
-    fn unconfirmed(&mut self, loss: Loss, control_files: &SimFs) -> Result<Outcome, Stop> {
+    /// A racy recovery loses data only sometimes. Chance explains a loss only if the controls vary too, and one of
+    /// them removes as many lines as `rerun`.
+    fn unconfirmed(
+        &mut self,
+        loss: Loss,
+        rerun: &Rerun,
+        control_files: &SimFs,
+    ) -> Result<Outcome, Stop> {
+        let removed = |run: &Rerun| (run.at_exit().start).lines_added_to(&run.at_exit().end.view);
         let control = self.control(control_files, /* round */ 0)?;
+        let (mut is_varying, mut most_removed) = (false, removed(&control));
         for round in 1..ROUNDS {
             let again = self.control(control_files, round)?;
-            if again.failure().is_some()
+            is_varying |= again.failure().is_some()
                 || self.has_loss(&loss, &again, &control)
-                || self.destruction(&again, &control).is_some()
-            {
+                || self.destruction(&again, &control).is_some();
+            most_removed = most_removed.max(removed(&again));
+            if is_varying && most_removed >= removed(rerun) {
                 return Ok(Outcome::Unlike);
             }
         }

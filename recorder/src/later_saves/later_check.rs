@@ -8,7 +8,8 @@ use afterimage_disk::explain::{self, CheckError, CheckRequest, Progress, StateCh
 
 use super::rerun::{after_lines, executor_of};
 use crate::capture::acks::AckTexts;
-use crate::check::{Acks, Cache, Checker, NextRun, first_word};
+use crate::check::{Acks, Cache, Checker, Halt, NextRun, Trouble, first_word};
+use crate::faults::moment;
 use crate::recording::{Op, Recording};
 
 /// The next run's lines, as indexes among those of both runs. A recovery may print lines of its own, which the
@@ -63,6 +64,7 @@ fn changes_files(op: &Op) -> bool {
 
 pub(super) struct LaterCheck<'a, 'c> {
     first: &'a Checker<'c>,
+    run: &'a NextRun,
     earlier_lines: usize,
     /// The kill has prevented a line of the first run.
     has_interrupted_line: bool,
@@ -93,7 +95,7 @@ impl<'a, 'c> LaterCheck<'a, 'c> {
     pub fn new(
         first: &'a Checker<'c>,
         recording: &Recording,
-        run: &NextRun,
+        run: &'a NextRun,
         indexes: Vec<usize>,
         starts_over: bool,
     ) -> Self {
@@ -101,6 +103,7 @@ impl<'a, 'c> LaterCheck<'a, 'c> {
         let taken = all.filter(|(index, _)| indexes.binary_search(index).is_ok());
         LaterCheck {
             first,
+            run,
             earlier_lines: run.earlier_lines(),
             has_interrupted_line: run.earlier_lines() < recording.printed().count(),
             lines: taken.map(|(_, bytes)| bytes).collect(),
@@ -143,6 +146,22 @@ impl<'a, 'c> LaterCheck<'a, 'c> {
         }
         readings
     }
+
+    /// Whether the line that `acks` has in advance stands for a save: the check rejects it on the files from before
+    /// that save. A line that only announces a deletion could excuse any loss.
+    fn stands_for_save(&self, acks: Acks<'_>) -> Result<bool, Halt> {
+        let (at, acks) = if acks.first > self.earlier_lines {
+            let lines = after_lines(&self.run.recording);
+            let last = self.earlier_lines.checked_sub(1);
+            (last.map_or(0, |last| lines[last]), acks.first.into())
+        } else {
+            (*self.between_saves[acks.later.len() - 1].start(), acks)
+        };
+        let profile = self.first.explore.options.profile;
+        let before = moment(&self.run.recording, profile, at).map_err(Trouble::Play)?;
+        let seen = executor_of(self.first).observe(&before.disk, acks, Cache::Use)?;
+        Ok(seen.verdict.is_err())
+    }
 }
 
 impl StateChecker for LaterCheck<'_, '_> {
@@ -154,6 +173,7 @@ impl StateChecker for LaterCheck<'_, '_> {
                 let is_ahead = acks.first + acks.later.len() > count;
                 let seen = executor.observe(request.disk, acks, Cache::of(request))?;
                 match seen.verdict {
+                    Ok(()) if is_ahead && !self.starts_over && !self.stands_for_save(acks)? => (),
                     Ok(()) => {
                         self.has_read_ahead.fetch_or(is_ahead, Ordering::Relaxed);
                         return Ok(Ok(()));

@@ -290,6 +290,18 @@ fn a_deletion_that_has_not_begun_excuses_no_loss() {
 }
 
 #[test]
+fn an_announcement_that_was_never_printed_excuses_no_loss() {
+    require!(recorder());
+    let check = r#"while read op key; do
+        [ $op != put ] || grep -q "taking $key" $2 || grep -qx $key $1/log || exit; done < $2"#;
+    let save = "save() { echo \"$1\" > t; sync t; mv t log; sync .; }";
+    let put = "put() { key=id$(date +%N); save \"$(cat log; echo $key)\"; echo put $key; }";
+    let take = ": > mark; echo taking $key; save \"$(grep -v $key log)\"; rm mark";
+    let program = format!("{save}; {put}; [ ! -e mark ] || save old; put; {take}; put");
+    test(&checked(check, &program), CHECK, 1);
+}
+
+#[test]
 fn a_new_file_that_the_second_run_overwrites_is_no_pass() {
     require!(recorder());
     let check = "[ ! -s $2 ] || grep -qx data $1/a";

@@ -330,6 +330,18 @@ fn a_loss_that_comes_only_sometimes_is_no_pass() {
 }
 
 #[test]
+fn a_workload_that_deletes_a_random_record_does_not_excuse_the_loss_of_all() {
+    require!(recorder());
+    let delete = "grep -vx $(grep id log | shuf -n 1) log > t || :";
+    let save = format!("{delete}; echo new$(date +%N) >> t; sync t; mv t log; sync .; echo saved");
+    let recovery = "if [ -e t ]; then sync t; mv t log; sync .; fi";
+    let shell = shell("cat log", &format!("{recovery}; {save}; {save}"));
+    shell.run_expecting("seq -f id%g 40 > log", 0);
+    let line = "afterimage test --copy log --jobs 1 --level 1 --observe ./show -- ./program";
+    shell.run_expecting(&format!("{line}; [ $? != 0 ]"), 0);
+}
+
+#[test]
 fn sqlite_passes_with_random_values() {
     require!(recorder());
     require!(afterimage_prerequisites::program("sqlite3"));
