@@ -228,7 +228,7 @@ pub(crate) enum Omission {
     UnknownTempFiles(String),
     #[error(
         "saving after a kill that leaves {0}: the next run may use that name too, and the recording does not keep the \
-         contents of such a large temporary file. Give the file a random name, or keep it in the tested directory"
+         contents of such a large temporary file. Create the file under a random name and do not rename it, or keep it in the tested directory"
     )]
     UnknownFixedTempFiles(String),
     #[error(

@@ -52,7 +52,7 @@ pub struct Program {
 pub struct Container {
     /// The directory of the host that has the unpacked image.
     pub root: PathBuf,
-    /// What lies over the image. It has no links.
+    /// What lies over the image.
     pub files: Layer,
     /// Where the host has some of those files, by their paths in the machine.
     pub sources: BTreeMap<PathBuf, PathBuf>,

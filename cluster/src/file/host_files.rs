@@ -163,7 +163,8 @@ impl ClusterFile {
                 .follow_links(follows_links)
                 .into_iter()
                 .flatten();
-            for file in entries.filter(|entry| entry.file_type().is_file()) {
+            // A link may lead to a secret, as the mount's own source does.
+            for file in entries.filter(|entry| entry.path().is_file()) {
                 let inner = file.path().iter().skip(source.iter().count());
                 let target = Path::new(target).iter().chain(inner).collect();
                 files.push((target, file.into_path()));

@@ -70,6 +70,14 @@ impl LogTail {
         self.lines.back().map(|line| line.text.as_str())
     }
 
+    /// The last line and those just before it. A fatal one among them outlasts any dump of stacks, as a landmark.
+    pub fn last_burst(&self) -> impl Iterator<Item = &str> {
+        let all = self.landmarks.iter().chain(&self.lines).rev();
+        let last_us = self.lines.back().map_or(0, |line| line.time_us);
+        let burst = all.take_while(move |line| line.time_us + PAUSE_US > last_us);
+        burst.map(|line| line.text.as_str())
+    }
+
     pub fn clear(&mut self) {
         *self = LogTail {
             now_us: self.now_us,

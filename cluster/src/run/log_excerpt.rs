@@ -83,7 +83,7 @@ pub(super) fn is_fatal(line: &str) -> bool {
 }
 
 pub(super) fn is_panic(line: &str) -> bool {
-    has_word(line, &["assertion", "panic"], "exception")
+    has_word(line, &["assertion", "panic"], "panic")
 }
 
 /// Whether the line only says that the program ends, as `[ERROR] Aborting` does.

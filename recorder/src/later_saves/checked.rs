@@ -143,8 +143,10 @@ impl NextRuns<'_, '_, '_> {
             }
             Outcome::Passed | Outcome::KillFails => (),
             Outcome::Rejected(run) => self.judge_rejection(next, *run, tested)?,
-            // The restarts beside leftovers report that.
-            Outcome::Refused(_) if next.temp_files.is_some() => (),
+            // The restarts beside leftovers report a refusal that the files cause.
+            Outcome::Refused(_)
+                if next.temp_files.is_some()
+                    && !matches!(self.after(next.kill, None)?, Outcome::Refused(_)) => {}
             Outcome::Refused(how) => self.judge_refusal(next, how, tested)?,
         }
         self.exemptions.clear();

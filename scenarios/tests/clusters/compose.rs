@@ -550,11 +550,14 @@ fn with_secrets() -> Result<Shell, String> {
     shell.put("db.env", "KEY='secret-8\nsecret-9'\nCOPY=$SHARED");
     shell.put("health", "secret-6");
     shell.put("password.txt", "secret-of-a-file\n");
-    shell.put("moved.txt", "secret-with-a-target\n");
-    shell.sh("mkdir keys app", 0);
+    shell.put("linked.txt", "secret-with-a-target\n");
+    shell.sh(
+        "mkdir keys app; ln -s linked.txt moved.txt; ln -s production app/.env",
+        0,
+    );
     shell.put("keys/db", "secret-in-a-directory\n");
     shell.put(
-        "app/.env",
+        "app/production",
         "MODE=public-mode\nDB_PASSWORD=x7?secret-that-is-mounted\n",
     );
     shell.put(

@@ -23,7 +23,7 @@ fn an_exit_that_the_policy_repairs_is_excused_and_shown() {
     for (policy, end) in [
         ("on-failure", "exit 1"),
         ("on-failure:2", "exit 1"),
-        ("always", "exit 0"),
+        ("always", "echo no peer: java.net.ConnectException; exit 0"),
     ] {
         let text = shell.replays(
             &server(policy, "", &twice(end)),
@@ -39,7 +39,10 @@ fn an_exit_that_the_policy_repairs_is_excused_and_shown() {
         ("on-failure:1", "exit 1"),
         ("always", "kill -SEGV $$"),
         ("always", "kill -ABRT $$"),
-        ("always", "echo panic: no peer; exit 2"),
+        (
+            "always",
+            "echo panic: no peer; seq 3000; echo FATAL: gone; exit 2",
+        ),
     ] {
         shell.replays(
             &server(policy, "", &twice(end)),
@@ -87,7 +90,8 @@ fn the_policy_of_a_helper_is_shown_and_covers_no_crash() {
             "has ended",
         ),
     ] {
-        let script = format!("[ ! -e /tmp/old ] || exec sleep 1000; touch /tmp/old; {end}");
+        // Without its data, it would exit in a loop.
+        let script = format!("[ ! -e /data/old ] || exec sleep 1000; touch /data/old; {end}");
         let helper = format!("[[helper]]\nrestart = 'always'\ncommand = {script:?}\n");
         let file = format!("{}\n{helper}", cluster_file("register", 1, ""));
         shell.replays(&file, KILL, status, &[expected]);

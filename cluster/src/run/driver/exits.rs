@@ -62,12 +62,14 @@ impl ProgramRun {
             _ => world.healed_us.map(|us| us + self.recovery.limit_us()),
         };
         let has_come_up = find_hardware(world, id).is_none_or(|node| node.is_up());
-        let has_fault = !world.is_healed()
-            && is_any_out_of_reach(world, &self.guests, &self.roster.required(world));
-        let tells_of_bug = |line: &String| is_panic(line) || reported_corruption(line).is_some();
+        let nodes = self.roster.required(world);
+        let is_any_slow = (nodes.iter()).any(|node| hardware(world, *node).slow_factor() > 1);
+        let has_fault =
+            !world.is_healed() && (is_any_slow || is_any_out_of_reach(world, &self.guests, &nodes));
+        let tells_of_bug = |line: &str| is_panic(line) || reported_corruption(line).is_some();
         SupervisedExit {
             is_success: status.success(),
-            is_bug: is_crash(status) || guest.log.last_words().iter().any(tells_of_bug),
+            is_bug: is_crash(status) || guest.log.last_burst().any(tells_of_bug),
             ran_us,
             is_relapse: self.stage != Stage::Starting && has_come_up && !has_fault,
             steps_begun: world.schedule.begun,

@@ -11,6 +11,7 @@ use afterimage_sim::trace::{Contents, TraceEvent};
 use afterimage_sim::walkthrough::StepNote::Described;
 
 use super::ProgramRun;
+use crate::model::GuestRole;
 use crate::run::adapters::Adapters;
 use crate::run::guest::Turn;
 use crate::run::stage::Stage;
@@ -49,6 +50,12 @@ impl ProgramRun {
             self.world.machine(id).state = ProcessState::Booting;
             self.record(Some(id), TraceEvent::Boot { incarnation });
             self.world.machine(id).disk.clone()
+        } else if let Some(disk) = &guest.unfaulted_disk
+            && matches!(guest.role, GuestRole::Helper(_))
+        {
+            // Its restart policy has started it again.
+            disk.kill();
+            disk.clone()
         } else {
             guest.unfaulted_disk.insert(SimFs::new(0)).clone()
         };
