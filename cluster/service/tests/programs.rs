@@ -169,7 +169,7 @@ fn a_binary_is_a_node() {
     let trusting = cluster.trust_panic_hooks();
     let outcome = trusting.run_plan(&plan(POWER_CUT));
     outcome.assert();
-    assert_has(&outcome, &["excused   by `trust_panic_hooks`", &binary]);
+    assert_has(&outcome, &["excused by `trust_panic_hooks`", &binary]);
 }
 
 #[test]
