@@ -332,13 +332,18 @@ fn a_loss_that_comes_only_sometimes_is_no_pass() {
 #[test]
 fn a_workload_that_deletes_a_random_record_does_not_excuse_the_loss_of_all() {
     require!(recorder());
-    let delete = "grep -vx $(grep id log | shuf -n 1) log > t || :";
-    let save = format!("{delete}; echo new$(date +%N) >> t; sync t; mv t log; sync .; echo saved");
     let recovery = "if [ -e t ]; then sync t; mv t log; sync .; fi";
-    let shell = shell("cat log", &format!("{recovery}; {save}; {save}"));
-    shell.run_expecting("seq -f id%g 40 > log", 0);
-    let line = "afterimage test --copy log --jobs 1 --level 1 --observe ./show -- ./program";
-    shell.run_expecting(&format!("{line}; [ $? != 0 ]"), 0);
+    let delete = "all=$(grep -vx \"$(grep id log | shuf -n 1)\" log || :)";
+    let add = "all=$(echo \"$all\"; echo new$(date +%N)); echo \"$all\" > t";
+    let saves = format!("for i in 1 2; do {add}; sync t; mv t log; sync .; echo saved; done");
+    let shell = shell("cat log", &format!("{recovery}; {delete}; {saves}"));
+    shell.run_expecting("seq -f id%g 3 > log", 0);
+    // The test is blind, or has a finding if each round happens to name the same record.
+    let line = "afterimage test --copy log --jobs 1 --level 1 --observe ./show -- ./program 2>&1";
+    let output = shell.run_expecting(&format!("{line}; [ $? != 0 ]"), 0);
+    let text = String::from_utf8_lossy(&output.stdout);
+    let text = Vec::from_iter(text.split_whitespace()).join(" ");
+    assert_has(&text, &["before the restart, and lacks it afterwards"]);
 }
 
 #[test]
